@@ -134,7 +134,8 @@ class Workload:
     def check(self, node: str, service: str) -> Json:
         variation: Json = self.mostly(
             {}, {"Output": "x"}, {"Type": "ttl"}, {"ServiceTags": []}, {"Definition": {"Header": {}}},
-            {"Definition": {"TCP": "127.0.0.1:1", "Interval": "1s"}})
+            {"Definition": {"TCP": "127.0.0.1:1", "Interval": "1s"}},
+            {"Definition": {"TCP": "127.0.0.1:1", "SuccessBeforePassing": 2, "FailuresBeforeWarning": 1, "FailuresBeforeCritical": 3}})
         name = f"of-{service}" if service else self.pick(*CHECKS)
         status = self.mostly("passing", "warning", "critical")
         return {"Node": node, "CheckID": name, "Name": name, "Status": status, "ServiceID": service} | variation

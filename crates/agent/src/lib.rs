@@ -38,6 +38,7 @@ pub mod streams;
 mod sync;
 pub mod telemetry;
 mod tokens;
+mod unsynced;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicBool;
@@ -112,6 +113,8 @@ struct Shared {
     exhausted: Notify,
     /// Requests an immediate comparison with the catalog.
     compare: Notify,
+    /// For how long this agent has tried in vain to bring the catalog up to date.
+    sync_lag: watch::Sender<Duration>,
     /// Whether ACLs have filtered the last comparison.
     sees_too_little: AtomicBool,
     /// Changes when a service or its exposed checks may have changed.
@@ -153,6 +156,7 @@ impl Agent {
             server_up: Notify::new(),
             joined: Notify::new(),
             exhausted: Notify::new(),
+            sync_lag: watch::Sender::default(),
             sees_too_little: AtomicBool::new(false),
             compare: Notify::new(),
             version: watch::Sender::new(0),
@@ -173,6 +177,7 @@ impl Agent {
     /// catalog what this agent does not have.
     pub fn start_sync(&self) {
         tokio::spawn(sync::run(self.clone()));
+        tokio::spawn(unsynced::run(self.clone()));
     }
 
     /// Lets checks run. Call it once, when the agent's ports are open: a check may call the agent itself.

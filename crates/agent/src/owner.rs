@@ -27,6 +27,8 @@ use crate::{Agent, sync};
 pub(crate) const INBOX_MAX: usize = 256;
 /// How often the gauges are set. Those that are not set expire.
 const GAUGE_INTERVAL: Duration = Duration::from_secs(5);
+/// How often the lag of the catalog is measured, while there may be one.
+const LAG_INTERVAL: Duration = Duration::from_millis(500);
 
 type Answer = oneshot::Sender<Result<(), state::Error>>;
 
@@ -97,6 +99,7 @@ pub(crate) struct Task {
     /// The versions of the state and of its services that readers have.
     published: (u64, u64),
     gauges_due: Duration,
+    lag_due: Option<Duration>,
 }
 
 impl Task {
@@ -113,6 +116,7 @@ impl Task {
             runners: HashMap::new(),
             under_way: FuturesUnordered::new(),
             gauges_due: Duration::ZERO,
+            lag_due: None,
         }
     }
 
@@ -131,7 +135,10 @@ impl Task {
             }
             effects.into_iter().for_each(|effect| self.perform(effect));
             self.set_gauges(now);
-            let deadline = self.started + self.owner.deadline().map_or(self.gauges_due, |at| at.min(self.gauges_due));
+            self.publish_lag(now);
+
+            let due = [self.owner.deadline(), self.lag_due].into_iter().flatten().fold(self.gauges_due, Duration::min);
+            let deadline = self.started + due;
             // Most inputs only postpone the deadline. Waking too early is cheaper than moving the timer each time.
             if timer.is_elapsed() || deadline < timer.deadline() {
                 timer.as_mut().reset(deadline);
@@ -169,6 +176,16 @@ impl Task {
         }
         if services != current.1 {
             self.agent.shared.version.send_replace(current.1);
+        }
+    }
+
+    fn publish_lag(&mut self, now: Now) {
+        if self.lag_due.take_if(|due| *due <= now.uptime).is_some() {
+            let lag = self.owner.sample_lag(now);
+            self.agent.shared.sync_lag.send_if_modified(|known| std::mem::replace(known, lag) != lag);
+        }
+        if self.owner.awaits_servers() {
+            self.lag_due.get_or_insert(now.uptime + LAG_INTERVAL);
         }
     }
 

@@ -42,6 +42,8 @@ pub struct Settings {
     pub check_tls: net::tls::Settings,
     /// Set if the agent runs checks of the catalog: the networks that they may connect to.
     pub external_checks: Option<net::networks::Networks>,
+    /// While this service is healthy, the leader leaves those checks to it.
+    pub esm_service: String,
     pub check_deregister_interval_min: Duration,
     pub check_reap_interval: Duration,
     pub enable_local_script_checks: bool,

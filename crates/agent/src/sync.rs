@@ -99,8 +99,9 @@ async fn list(agent: &Agent, latest: bool) -> Result<Listing, Error> {
     let mode = if latest { ReadMode::Default } else { ReadMode::Stale };
     let options = ReadOptions { mode, max_stale: Some(STALE_MAX), ..ReadOptions::default() };
     let node = NodeQuery { node: agent.settings().node_name.clone(), ..NodeQuery::default() };
-    let services = agent.cluster().read(&CatalogNodeServiceList(node.clone()), &options, &may).await?;
-    let checks = agent.cluster().read(&HealthNodeChecks(node), &options, &may).await?;
+    let cluster = agent.cluster().clone().urgent();
+    let services = cluster.read(&CatalogNodeServiceList(node.clone()), &options, &may).await?;
+    let checks = cluster.read(&HealthNodeChecks(node), &options, &may).await?;
     let is_filtered = services.meta.filtered || checks.meta.filtered;
     if !agent.shared.sees_too_little.swap(is_filtered, Ordering::Relaxed) && is_filtered {
         tracing::warn!(
@@ -114,7 +115,8 @@ async fn list(agent: &Agent, latest: bool) -> Result<Listing, Error> {
 /// Makes one write.
 pub(crate) async fn write(agent: Agent, call: Call) -> Input {
     let Call { number, action, command, token, second_token } = call;
-    let send = async |command, token| agent.cluster().write(command, &agent.acting_as(&token)?).await;
+    let cluster = agent.cluster().clone().urgent();
+    let send = async |command, token| cluster.write(command, &agent.acting_as(&token)?).await;
     let second = second_token.map(|token| (command.clone(), token));
     let written = match (send(command, token).await, second) {
         (Err(error), Some((command, token))) if outcome_of(&error) == Outcome::Denied => send(command, token).await,

@@ -90,6 +90,7 @@ fn agent_settings() -> agent::Settings {
         disable_check_redirects: false,
         check_tls: Default::default(),
         external_checks: None,
+        esm_service: String::new(),
         check_deregister_interval_min: HOUR,
         check_reap_interval: HOUR,
         enable_local_script_checks: false,

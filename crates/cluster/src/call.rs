@@ -12,7 +12,8 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use acl::Authorizer;
-use futures_util::future::Either;
+use futures_util::FutureExt as _;
+use futures_util::future::{Either, OptionFuture};
 use metrics::counter;
 use server::ReadMode;
 use tokio::sync::watch;
@@ -21,6 +22,7 @@ use tokio::time::{Instant, sleep};
 use crate::handle::{Caller, Role};
 use crate::route::{Patience, Plan, Router, Step, Target, View, blames_server};
 use crate::rpc::RpcClient;
+use crate::servers::Vetting;
 use crate::{Cluster, Error, LocalServer, MethodSpec, Servers};
 
 /// Counts this agent's requests to servers, including the server in this process.
@@ -131,10 +133,11 @@ impl Cluster {
                 },
                 (Step::Try(Target::Here), _) => unreachable!("only the view of a server has a local target"),
                 (Step::Try(Target::There(address)), _) => {
-                    let remote = Remote { client: path.client(self).clone(), address, may: Arc::clone(&may) };
+                    let (client, vetting) = path.client(self, address);
+                    let remote = Remote { client, address, may: Arc::clone(&may) };
                     // Boxed, so that a parked query holds the attempt once, and only if it is remote.
                     let attempt = Box::pin(attempt(Attempt::There(Box::new(remote))));
-                    (Target::There(address), Box::pin(path.send(&router, address, self.is_quiet, attempt)).await)
+                    (Target::There(address), Box::pin(path.send(&router, address, self, vetting, attempt)).await)
                 }
                 (Step::Wait(pause), _) => {
                     Box::pin(sleep(pause)).await;
@@ -210,11 +213,18 @@ impl Path<'_> {
         }
     }
 
-    fn client<'a>(&'a self, cluster: &'a Cluster) -> &'a RpcClient {
-        match self {
-            Path::Server(_) | Path::Client(_) => &cluster.client,
-            Path::Datacenter(datacenter) => &datacenter.client,
-        }
+    /// The client for an attempt at this server, and what that attempt must wait for.
+    fn client(&self, cluster: &Cluster, address: SocketAddr) -> (RpcClient, Option<Vetting>) {
+        let mut client = cluster.client.clone();
+        let vetting = match self {
+            Path::Datacenter(datacenter) => return (datacenter.client.clone(), None),
+            Path::Client(servers) => servers.vetter().guard(&mut client, address, || servers.addresses(|_| true)),
+            Path::Server(server) if server.relays() => None,
+            Path::Server(server) => server.parts.vetter.guard(&mut client, address, || {
+                server.raft_configuration().iter().filter_map(|peer| peer.address.parse().ok()).collect()
+            }),
+        };
+        (client, vetting)
     }
 
     /// Runs an attempt at another server, and reports a failure to that server's list.
@@ -222,16 +232,29 @@ impl Path<'_> {
         &self,
         router: &Router,
         address: SocketAddr,
-        is_quiet: bool,
+        cluster: &Cluster,
+        vetting: Option<Vetting>,
         attempt: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
         if let Path::Datacenter(datacenter) = self {
             counter!("consul.rpc.cross-dc", "datacenter" => datacenter.client.datacenter.to_string()).increment(1);
         }
+
+        let own = if let Path::Client(servers) = self { Some(*servers) } else { None };
+        let vetted = async {
+            if let Some(vetting) = vetting {
+                vetting.await?;
+            }
+            attempt.await
+        };
+        let watched = own.filter(|_| cluster.is_urgent);
+        let silence = watched.map(|servers| servers.until_silent(&cluster.client, address).boxed());
+
         let result = tokio::select! {
             biased;
-            result = attempt => result,
-            () = self.lost(router, address, is_quiet) => Err(Error::abandoned()),
+            result = vetted => result,
+            () = self.lost(router, address, cluster.is_quiet) => Err(Error::abandoned()),
+            Some(()) = OptionFuture::from(silence) => Err(Error::abandoned()),
         };
         match (self, result.as_ref().err().filter(|error| blames_server(error))) {
             (Path::Client(servers), Some(_)) => servers.failed(address),

@@ -123,6 +123,7 @@ impl LocalServer {
             peerings: self.peering_facts(&state, may.allows(Need::read(Resource::Peering))),
             gateways: self.gateway_facts(&state),
             unattended_checks: self.unattended_checks(may).await,
+            unsynced_agents: self.unsynced_agents(may),
         };
         (facts, unchecked)
     }

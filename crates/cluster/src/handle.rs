@@ -41,6 +41,8 @@ pub struct Cluster {
     pub(crate) is_prompt: bool,
     /// See [`Cluster::quiet`].
     pub(crate) is_quiet: bool,
+    /// See [`Cluster::urgent`].
+    pub(crate) is_urgent: bool,
 }
 
 #[derive(Clone)]
@@ -84,6 +86,7 @@ impl LocalServer {
             caller,
             is_prompt: false,
             is_quiet: false,
+            is_urgent: false,
         }
     }
 }
@@ -103,7 +106,7 @@ impl Cluster {
         let holdings =
             Holdings { cache: ReadCache::new(store.clone()), reuse: Reuse::new(store.clone()), outage, store };
         let role = Role::Client { servers, tokens, holdings: Some(Arc::new(holdings)) };
-        Cluster { client, role, caller: Caller::Agent, is_prompt: false, is_quiet: false }
+        Cluster { client, role, caller: Caller::Agent, is_prompt: false, is_quiet: false, is_urgent: false }
     }
 
     /// A handle for the given datacenter. An unknown datacenter is only detected when a request is made.
@@ -145,6 +148,12 @@ impl Cluster {
     #[must_use]
     pub(crate) fn quiet(self) -> Self {
         Cluster { is_quiet: true, ..self }
+    }
+
+    /// A handle whose calls leave a silent server after a second. A write then fails, although it may still be executed.
+    #[must_use]
+    pub fn urgent(self) -> Self {
+        Cluster { is_urgent: true, ..self }
     }
 
     /// A handle for the further calls of a stream that [`Cluster::admit`] has counted.

@@ -53,6 +53,7 @@ mod streaming;
 #[cfg(test)]
 mod tests;
 mod timer;
+pub mod unsynced;
 pub mod versions;
 
 pub use crate::backoff::Backoff;

@@ -25,6 +25,7 @@ use crate::mirror::{Mirror, Mirrors};
 use crate::peering::{PeeringSettings, Peerings};
 use crate::route::{Leader, View};
 use crate::rpc::{self, AnyRpcQuery, RpcClient, RpcQuery};
+use crate::servers::Vetter;
 use crate::{Error, auth_method, limits, replication, streaming};
 
 /// The settings of a server's part in the cluster.
@@ -49,6 +50,7 @@ pub(crate) struct Parts {
     pub server: Server,
     /// For calls to the other servers of this datacenter.
     pub client: RpcClient,
+    pub vetter: Vetter,
     /// Whether this server has left the cluster and is about to stop.
     has_left: AtomicBool,
     pub times_all_calls: AtomicBool,
@@ -66,6 +68,7 @@ pub(crate) struct Parts {
     pub orders: Orders,
     pub backups: Backups,
     pub external: External,
+    pub unsynced: parking_lot::Mutex<crate::unsynced::Inquiry>,
 }
 
 impl Deref for LocalServer {
@@ -80,6 +83,7 @@ impl LocalServer {
     #[must_use]
     pub fn new(server: Server, client: RpcClient, settings: Settings) -> Self {
         let parts = Parts {
+            vetter: Vetter::default(),
             has_left: AtomicBool::new(false),
             times_all_calls: AtomicBool::new(false),
             request_limiter: limits::RequestLimiter::default(),
@@ -94,6 +98,7 @@ impl LocalServer {
             peerings: Peerings::new(settings.peering),
             orders: Orders::default(),
             external: External::default(),
+            unsynced: parking_lot::Mutex::default(),
             backups: Backups::new(settings.backups),
             server,
             client,

@@ -47,6 +47,9 @@ pub enum Arguments {
     Fields,
     /// The value of a key. It is not decoded, so a large one costs little.
     Value,
+    /// These two may have checks whose fields need a higher feature level than the method.
+    Registration,
+    Transaction,
     /// A config entry, whose fields may need a higher feature level than the method.
     ConfigEntry,
     ConfigEntryToDelete,

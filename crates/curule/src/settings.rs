@@ -233,6 +233,7 @@ pub(crate) fn agent(runtime: &Runtime, node_id: &str) -> agent::Settings {
         disable_check_redirects: runtime.merged.bool("disable_check_redirects").unwrap_or(false),
         check_tls: check_tls(runtime),
         external_checks: runtime.external_checks.as_deref().map(net::networks::Networks::only),
+        esm_service: runtime.merged.text("external_checks.esm_service").unwrap_or("consul-esm").to_owned(),
         check_deregister_interval_min: checks.deregister_interval_min.to_std(),
         check_reap_interval: checks.reap_interval.to_std(),
         enable_local_script_checks: checks.enable_local_scripts,
@@ -526,7 +527,11 @@ fn check_tls(runtime: &Runtime) -> tls::Settings {
     }
     let rpc = &runtime.tls.internal_rpc;
     let (cert_file, key_file) = rpc.identity.clone().unzip();
+    // Compat: Consul expects the agent's own name instead of the target's host.
+    let own_name = runtime.merged.text("server_name").filter(|name| !name.is_empty()).unwrap_or(&runtime.node_name);
+
     tls::Settings {
+        other_name: Some(own_name.to_owned()),
         ca_file: rpc.ca_file.clone(),
         ca_path: rpc.ca_path.clone(),
         cert_file,

@@ -115,6 +115,17 @@ pub struct Process {
     pub late_probes: u32,
     /// A client agent answers discovery reads from its memory.
     pub answers_offline: bool,
+    pub check_runs: CheckRuns,
+}
+
+/// The runs of health checks in the last half minute.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct CheckRuns {
+    pub all: u64,
+    pub late: u64,
+    /// Those that were late because of the limit of open files.
+    pub without_files: u64,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -193,6 +204,16 @@ pub struct LeaderFacts {
     pub peerings: Vec<Peering>,
     pub gateways: Gateways,
     pub unattended_checks: UnattendedChecks,
+    pub unsynced_agents: UnsyncedAgents,
+}
+
+/// The agents that gossip, but cannot bring the catalog up to date.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct UnsyncedAgents {
+    pub count: usize,
+    /// Some of those that the caller may read.
+    pub names: Vec<String>,
 }
 
 /// The external checks that no agent runs.
@@ -202,6 +223,8 @@ pub struct UnattendedChecks {
     pub count: usize,
     /// Names one that the caller may read.
     pub example: Option<String>,
+    /// Agents offer to run the checks, but the leader leaves them to this service.
+    pub left_to: Option<String>,
 }
 
 /// A server as autopilot sees it.

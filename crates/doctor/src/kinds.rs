@@ -33,6 +33,7 @@ pub const GOSSIPED: &[&Kind] = &[
     &RELOAD_FAILED,
     &LOG_BLOCKED,
     &REGISTRATIONS_NOT_STORED,
+    &CHECKS_LATE,
 ];
 
 /// Those of `server::TroubleKind` have its names as their codes.
@@ -75,10 +76,12 @@ pub const ALL: &[&Kind] = &[
     &RELOAD_FAILED,
     &LOG_BLOCKED,
     &REGISTRATIONS_NOT_STORED,
+    &CHECKS_LATE,
     &PACKET_LOSS,
     &OFFLINE_DISCOVERY,
     &CLIENTS_FAILED,
     &CLIENTS_REPORT,
+    &AGENTS_NOT_SYNCED,
     &VERSIONS_DIFFER,
     &FEATURE_LEVEL_HELD,
     &BACKUP_FAILED,
@@ -92,6 +95,7 @@ pub const ALL: &[&Kind] = &[
     &PEERING_TERMINATED,
     &GATEWAYS_DOWN,
     &EXTERNAL_CHECKS_NOT_RUN,
+    &EXTERNAL_CHECKS_YIELDED,
 ];
 
 /// Stands for a trouble of a later version. The finding gets that trouble's code.
@@ -459,6 +463,15 @@ pub(crate) const REGISTRATIONS_NOT_STORED: Kind = Kind {
     is_logged_elsewhere: false,
 };
 
+pub(crate) const CHECKS_LATE: Kind = Kind {
+    code: "checks_late",
+    severity: Warning,
+    summary: "Health checks run late",
+    remedy: "Raise the agent's limit of open files, or give it more CPU time. Shorter timeouts help too.",
+    manual: "docs/use/health-checks.md#targets-that-hang",
+    is_logged_elsewhere: false,
+};
+
 pub(crate) const OFFLINE_DISCOVERY: Kind = Kind {
     code: "offline_discovery",
     severity: Warning,
@@ -494,6 +507,16 @@ pub(crate) const CLIENTS_REPORT: Kind = Kind {
     remedy: "Run doctor against one of these agents for the cause and the remedy.",
     manual: "docs/operate/doctor.md#client-agents",
     is_logged_elsewhere: true,
+};
+
+pub(crate) const AGENTS_NOT_SYNCED: Kind = Kind {
+    code: "agents_not_synced",
+    severity: Warning,
+    summary: "Agents cannot bring the catalog up to date",
+    remedy: "Open port 8300 of the servers for these agents. Check their certificates, and the tokens of their \
+             services. Their logs have the reason.",
+    manual: "docs/use/health-checks.md#results-that-cannot-reach-the-catalog",
+    is_logged_elsewhere: false,
 };
 
 pub(crate) const VERSIONS_DIFFER: Kind = Kind {
@@ -610,8 +633,18 @@ pub(crate) const EXTERNAL_CHECKS_NOT_RUN: Kind = Kind {
     code: "external_checks_not_run",
     severity: Warning,
     summary: "Checks of services without an agent are not run",
-    remedy: "Start an agent with external_checks.enabled that has their networks, and a token that may write them. \
-             Use only HTTP, TCP, gRPC and TTL checks, and stop consul-esm.",
+    remedy: "Start an agent with external_checks.enabled that has their networks, their name servers, and a token \
+             that may write them. Use no script, Docker or alias checks, and stop consul-esm.",
     manual: "docs/use/external-services.md#turn-it-on",
     is_logged_elsewhere: false,
+};
+
+pub(crate) const EXTERNAL_CHECKS_YIELDED: Kind = Kind {
+    code: "external_checks_yielded",
+    severity: Warning,
+    summary: "The cluster leaves the checks of services without an agent to consul-esm",
+    remedy: "Stop consul-esm. If that service is another program, deregister it, or set external_checks.esm_service \
+             on the servers.",
+    manual: "docs/use/external-services.md#replace-consul-esm",
+    is_logged_elsewhere: true,
 };

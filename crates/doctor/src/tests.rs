@@ -288,6 +288,18 @@ fn peerings_and_gateways_are_checked() {
 #[test]
 fn external_checks_without_an_agent_are_reported() {
     check("external_checks_not_run", |facts| leader(facts).unattended_checks.count = 1);
+    check("external_checks_yielded", |facts| leader(facts).unattended_checks.left_to = Some("consul-esm".into()));
+    check("agents_not_synced", |facts| leader(facts).unsynced_agents.count = 1);
+}
+
+#[test]
+fn one_short_pause_does_not_count_as_late_checks() {
+    for (all, late, without_files, expected) in
+        [(9, 9, 0, ""), (1000, 100, 0, ""), (1000, 250, 0, "checks_late@c1"), (1000, 1, 1, "checks_late@c1")]
+    {
+        let runs = crate::facts::CheckRuns { all, late, without_files };
+        check(expected, |facts| facts.client.as_mut().unwrap().process.check_runs = runs);
+    }
 }
 
 #[test]
@@ -303,7 +315,7 @@ fn agents_name_their_own_faults() {
     check("reload_failed@s2 log_blocked@s2 registrations_not_stored@s2 packet_loss@s2", |facts| {
         let (blocked_logs, storage_fault) = (vec!["file".into()], "no space".into());
         let process =
-            Process { has_failed_reload: true, blocked_logs, storage_fault, late_probes: 5, answers_offline: false };
+            Process { has_failed_reload: true, blocked_logs, storage_fault, late_probes: 5, ..Process::default() };
         answer(facts, 2).facts.as_mut().unwrap().process = process;
     });
 }

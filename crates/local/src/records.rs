@@ -181,6 +181,24 @@ impl Local {
         Some(Health { status, service, checks: checks.iter().map(|own| Arc::clone(&own.check)).collect() })
     }
 
+    /// The services that the catalog should have, each with the worst of its own and the node's checks. That is `None`
+    /// if it depends on a check without a result.
+    pub fn known_statuses(&self) -> impl Iterator<Item = (&NodeService, Option<Status>)> {
+        let of_node = self.known_status("");
+        let listed = self.services().filter_map(|own| self.catalog_service(&Folded::from(&*own.service.id)));
+        listed.map(move |own| (&*own.service, worse(of_node, self.known_status(&own.service.id))))
+    }
+
+    fn known_status(&self, service_id: &str) -> Option<Status> {
+        let statuses = self.checks_of(service_id).map(|own| (own.basis != Basis::Awaited).then(|| own.status()));
+        statuses.fold(Some(Status::Passing), worse)
+    }
+
+    /// The IDs of the services that were removed here, and may still be in the catalog.
+    pub fn removed_services(&self) -> impl Iterator<Item = &str> {
+        self.removed.keys().filter_map(|item| if let Item::Service(id) = item { Some(&**id) } else { None })
+    }
+
     /// The paths that a proxy has to serve for checks.
     #[must_use]
     pub fn exposed_paths(&self, proxy_id: &str) -> Vec<ExposePath> {
@@ -273,6 +291,10 @@ impl Local {
             None => self.checks.remove(&id),
         }
     }
+}
+
+fn worse(one: Option<Status>, other: Option<Status>) -> Option<Status> {
+    one.max(other).filter(|worst| *worst == Status::Critical || one.min(other).is_some())
 }
 
 fn under<'a>(index: &'a OrdSet<(Folded, Id)>, key: &Folded) -> impl Iterator<Item = &'a Id> + use<'a> {

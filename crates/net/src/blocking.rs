@@ -3,14 +3,15 @@
 //! A blocked call keeps its thread after its caller has given up. So each kind of call has a [`Lane`] with a few of the
 //! runtime's 512 blocking threads, and only calls of the same kind wait when these are taken.
 //!
-//! Not here: timeouts, which the caller chooses; name lookups (`names.rs`); requests that only compute (`costly.rs`).
+//! Not here: timeouts, which the caller chooses; name lookups (`names`); requests that only compute (`costly.rs`).
 
 use std::any::Any;
+use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 /// Small files in the data directory.
 pub static DATA_DIRECTORY: LazyLock<Lane> = LazyLock::new(|| Lane::new(8));
@@ -18,6 +19,9 @@ pub static DATA_DIRECTORY: LazyLock<Lane> = LazyLock::new(|| Lane::new(8));
 pub static CREDENTIALS: LazyLock<Lane> = LazyLock::new(|| Lane::new(32));
 /// Finding and starting programs.
 pub static PROGRAMS: LazyLock<Lane> = LazyLock::new(|| Lane::new(64));
+
+/// The threads of [`Lane::run_at_once`]. Go has the same limit.
+static EXTRA_THREADS: Semaphore = Semaphore::const_new(10_000);
 
 /// A limited number of blocking threads. Clones share them.
 #[derive(Clone, Debug)]
@@ -49,6 +53,30 @@ impl Lane {
             // The runtime is shutting down, and will drop the caller too.
             Err(Err(_)) => std::future::pending().await,
         }
+    }
+
+    /// Like [`Lane::run`], but takes an extra thread if none is free. It is for callers that must not wait for each
+    /// other, and that have one call under way each.
+    pub async fn run_at_once<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
+        let (done, result) = oneshot::channel();
+        let work = move || drop(done.send(work()));
+
+        if let Some(turn) = self.free_turn() {
+            turn.spawn(work);
+        } else {
+            let permit = EXTRA_THREADS.acquire().await;
+            let runtime = tokio::runtime::Handle::current();
+            std::thread::Builder::new().name("blocking".to_owned()).spawn(move || {
+                let _context = runtime.enter();
+                work();
+                drop(permit);
+            })?;
+        }
+        result.await.map_err(io::Error::other)
+    }
+
+    pub(crate) fn free_turn(&self) -> Option<Turn> {
+        Some(Turn { _permit: Arc::clone(&self.0).try_acquire_owned().ok()? })
     }
 
     pub(crate) async fn turn(&self) -> Turn {
@@ -95,6 +123,8 @@ mod tests {
                 assert!(hung.run(move || answer.recv()).now_or_never().is_none());
             }
             assert_eq!(tokio::time::timeout(Duration::from_secs(30), other.run(|| 1)).await, Ok(1));
+            let urgent = tokio::time::timeout(Duration::from_secs(30), hung.run_at_once(|| 3)).await;
+            assert_eq!(urgent.unwrap().unwrap(), 3);
             drop(disks);
             assert_eq!(hung.run(|| 2).await, 2);
         });

@@ -18,7 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::Instant;
 
-use crate::names;
+use crate::names::{self, NameError};
 use crate::networks::Networks;
 
 /// The minimum time allowed per address when there are several.
@@ -26,7 +26,7 @@ const ATTEMPT_MIN: Duration = Duration::from_secs(2);
 /// How long one IP version is tried alone, as in Go.
 const FALLBACK_DELAY: Duration = Duration::from_millis(300);
 
-/// Connects to `host:port`. Names are looked up by the system; an empty host is this machine.
+/// Connects to `host:port`. An empty host is this machine.
 pub async fn tcp(address: &str, timeout: Option<Duration>) -> Result<Stream, DialError> {
     tcp_within(address, timeout, &Networks::default()).await
 }
@@ -45,11 +45,7 @@ pub(crate) async fn tcp_where(
     is_allowed: impl Fn(IpAddr) -> bool,
 ) -> Result<Stream, DialError> {
     let deadline = timeout.map(|span| Instant::now() + span);
-    let mut targets = resolve_until("tcp", address, deadline).await?;
-    targets.retain(|target| networks.allows(target.ip()));
-    if targets.is_empty() {
-        return Err(DialError { network: "tcp", address: Some(address.to_owned()), cause: DialCause::OutsideNetworks });
-    }
+    let mut targets = resolve_within("tcp", address, deadline, networks).await?;
     targets.retain(|target| is_allowed(target.ip()));
     if targets.is_empty() {
         return Err(DialError { network: "tcp", address: None, cause: DialCause::NotAllowed });
@@ -141,20 +137,11 @@ pub async fn unix(path: &Path) -> Result<Stream, DialError> {
 }
 
 /// A UDP socket whose peer is `host:port`; nothing is sent.
-pub async fn udp(address: &str, timeout: Option<Duration>) -> Result<UdpSocket, DialError> {
+pub async fn udp(address: &str, timeout: Option<Duration>, networks: &Networks) -> Result<UdpSocket, DialError> {
     let deadline = timeout.map(|span| Instant::now() + span);
     let mut first_failure = None;
-    for target in resolve_until("udp", address, deadline).await? {
-        let local: SocketAddr = match target {
-            SocketAddr::V4(_) => SocketAddr::from(([0, 0, 0, 0], 0)),
-            SocketAddr::V6(_) => SocketAddr::from(([0u16; 8], 0)),
-        };
-        let connected = async {
-            let socket = UdpSocket::bind(local).await?;
-            socket.connect(target).await?;
-            Ok(socket)
-        };
-        match connected.await {
+    for target in resolve_within("udp", address, deadline, networks).await? {
+        match udp_socket(target).await {
             Ok(socket) => return Ok(socket),
             Err(error) => {
                 first_failure.get_or_insert(DialError::at("udp", shown(address, target), error));
@@ -162,6 +149,13 @@ pub async fn udp(address: &str, timeout: Option<Duration>) -> Result<UdpSocket, 
         }
     }
     Err(first_failure.unwrap_or(DialError { network: "udp", address: None, cause: DialCause::NoAddress }))
+}
+
+pub(crate) async fn udp_socket(target: SocketAddr) -> io::Result<UdpSocket> {
+    let any = if target.is_ipv4() { IpAddr::from(Ipv4Addr::UNSPECIFIED) } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind(SocketAddr::new(any, 0)).await?;
+    socket.connect(target).await?;
+    Ok(socket)
 }
 
 /// Go shows the address it connected to, but keeps an empty host empty and a zone as it was written.
@@ -182,6 +176,21 @@ async fn within<F: Future>(limit: Option<Duration>, work: F) -> Option<F::Output
     }
 }
 
+/// At least one address in these networks.
+async fn resolve_within(
+    network: &'static str,
+    address: &str,
+    deadline: Option<Instant>,
+    networks: &Networks,
+) -> Result<Vec<SocketAddr>, DialError> {
+    let mut targets = resolve_until(network, address, deadline).await?;
+    targets.retain(|target| networks.allows(target.ip()));
+    if targets.is_empty() {
+        return Err(DialError { network, address: Some(address.to_owned()), cause: DialCause::OutsideNetworks });
+    }
+    Ok(targets)
+}
+
 async fn resolve_until(
     network: &'static str,
     address: &str,
@@ -196,7 +205,7 @@ async fn resolve_until(
     resolve(host, port, deadline).await.map_err(fail)
 }
 
-/// Resolves a host to at least one address, using the system resolver unless the host is an IP literal.
+/// Resolves a host to at least one address.
 pub async fn lookup(host: &str, deadline: Option<Instant>) -> Result<Vec<IpAddr>, DialCause> {
     let found = resolve(host, 0, deadline).await?;
     Ok(found.into_iter().map(|address| address.ip()).collect())
@@ -209,10 +218,10 @@ async fn resolve(host: &str, port: u16, deadline: Option<Instant>) -> Result<Vec
     // An address with a zone is left to the system, which knows the number of the interface.
     let has_zone = host.split_once('%').is_some_and(|(ip, zone)| ip.parse::<Ipv6Addr>().is_ok() && !zone.is_empty());
     if !has_zone && !is_domain_name(host) {
-        return Err(DialCause::Lookup { host: host.to_owned(), server: None, reason: "no such host" });
+        return Err(DialCause::Lookup { host: host.to_owned(), server: None, reason: NameError::NotFound });
     }
     let left = deadline.map(|end| end.saturating_duration_since(Instant::now()));
-    match within(left, names::addresses(host)).await.unwrap_or(Err("i/o timeout")) {
+    match within(left, names::addresses(host)).await.unwrap_or(Err(NameError::TimedOut)) {
         Ok(mut found) => {
             found.iter_mut().for_each(|address| address.set_port(port));
             Ok(found)
@@ -284,7 +293,11 @@ fn port_number(network: &'static str, port: &str) -> Result<u16, DialCause> {
         ("tcp", "telnet") => Some(23),
         _ => None,
     };
-    known.ok_or_else(|| DialCause::Lookup { host: format!("{network}/{port}"), server: None, reason: "unknown port" })
+    known.ok_or_else(|| DialCause::Lookup {
+        host: format!("{network}/{port}"),
+        server: None,
+        reason: NameError::UnknownPort,
+    })
 }
 
 /// Whether `host` is a syntactically valid DNS name by Go's rules.
@@ -317,7 +330,7 @@ pub enum DialCause {
     Lookup {
         host: String,
         server: Option<String>,
-        reason: &'static str,
+        reason: NameError,
     },
     Address {
         address: String,
@@ -339,7 +352,7 @@ impl DialError {
     pub fn is_timeout(&self) -> bool {
         match &self.cause {
             DialCause::Timeout => true,
-            DialCause::Lookup { reason, .. } => *reason == "i/o timeout",
+            DialCause::Lookup { reason, .. } => *reason == NameError::TimedOut,
             _ => false,
         }
     }

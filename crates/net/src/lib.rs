@@ -17,7 +17,7 @@ pub mod grpc;
 pub mod http_client;
 pub mod listen;
 pub mod meter;
-mod names;
+pub mod names;
 pub mod networks;
 pub mod ping;
 pub mod rpc;

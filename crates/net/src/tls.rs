@@ -62,6 +62,8 @@ pub struct Settings {
     pub is_tls13_only: bool,
     /// Expected instead of the dialled host.
     pub server_name: Option<String>,
+    /// A certificate for this name is accepted too.
+    pub other_name: Option<String>,
     pub skip_verify: bool,
     /// Also offers cipher suites in CBC mode: some old servers have no others.
     pub offers_cbc: bool,
@@ -149,7 +151,8 @@ impl Settings {
         if self.offers_cbc {
             provider.cipher_suites.extend(cbc::suites());
         }
-        let verifier = if self.skip_verify { None } else { Some(Verifier::of_servers(&self.roots()?, Name::Dialled)) };
+        let name = self.other_name.clone().map_or(Name::Dialled, Name::DialledOr);
+        let verifier = if self.skip_verify { None } else { Some(Verifier::of_servers(&self.roots()?, name)) };
         let identity: Option<Arc<dyn ResolvesClientCert>> = match (&self.cert_file, &self.key_file, &self.identity_pem)
         {
             (None, None, None) => None,

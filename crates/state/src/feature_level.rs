@@ -13,8 +13,9 @@ use acl::{Authorizer, Need, Resource};
 use serde::{Deserialize, Serialize};
 
 use crate::acl::{AclCommand, AuthMethod, OIDC_KEY, Token};
-use crate::catalog::NodeService;
+use crate::catalog::{NodeService, RegisterRequest};
 use crate::config_entry::{Body, Entry};
+use crate::health::HealthCheck;
 use crate::kv::history::HistoryRequest;
 use crate::snapshot::Record;
 use crate::watch::epoch;
@@ -49,8 +50,10 @@ impl Level {
     /// keys counts its age, knows restores and leaves locks alone. Tokens and changes name the person of a single sign-on.
     /// A subset can fail over to a peer. A migration can load Consul's state again.
     pub const REPAIR: Level = Level(9);
+    /// Adds the thresholds of external checks.
+    pub const CHECKS: Level = Level(10);
     /// The highest level that this version supports. It is the middle number of the version.
-    pub const LATEST: Level = Level::REPAIR;
+    pub const LATEST: Level = Level::CHECKS;
 
     /// The command that raises a cluster to this level.
     #[must_use]
@@ -105,6 +108,9 @@ impl State {
 
     /// The level that the records prove, if none of them names one.
     pub(crate) fn implied_level(&self) -> Level {
+        if self.health.all().any(|check| check.definition.has_thresholds()) {
+            return Level::CHECKS;
+        }
         if self.history.has_level_9_fields() || self.acl.has_subjects() {
             return Level::REPAIR;
         }
@@ -158,7 +164,7 @@ impl Command {
             | Command::CoordinateBatchUpdate(_)
             | Command::PreparedQuery(_)
             | Command::Autopilot(_) => Level::FIRST,
-            Command::Register(request) => highest(request.service.as_deref().map(of_service)),
+            Command::Register(request) => of_registration(request),
             Command::Kvs(request) => of_key(&request.dir_ent.key),
             Command::Txn(request) => highest(request.ops.iter().map(of_operation)),
             Command::ConfigEntry(request) => of_config_entry(&request.entry),
@@ -185,7 +191,7 @@ fn highest(levels: impl IntoIterator<Item = Level>) -> Level {
 fn of_record(record: &Record) -> Level {
     match record {
         Record::VirtualIp(_) | Record::FreeVirtualIp(_) => Level::MESH,
-        Record::Register(request) => highest(request.service.as_deref().map(of_service)),
+        Record::Register(request) => of_registration(request),
         Record::Kv(entry) => of_key(&entry.key),
         Record::ConfigEntry(entry) => of_config_entry(entry),
         Record::AclToken(token) => of_token(token),
@@ -206,13 +212,24 @@ fn of_key(key: &kv::Key) -> Level {
     Level::MESH.required_if(str::from_utf8(key).is_err())
 }
 
+fn of_registration(request: &RegisterRequest) -> Level {
+    let checks = request.check.iter().map(of_check).chain(request.checks.iter().map(of_check));
+    highest(checks.chain(request.service.as_deref().map(of_service)))
+}
+
+fn of_check(check: &HealthCheck) -> Level {
+    Level::CHECKS.required_if(check.definition.has_thresholds())
+}
+
 fn of_service(service: &NodeService) -> Level {
     Level::MESH.required_if(!service.ports.is_empty())
 }
 
 fn of_operation(operation: &txn::Op) -> Level {
-    let txn::Op { kv, service, node: _, check: _, session: _ } = operation;
-    highest(kv.iter().map(|op| of_key(&op.dir_ent.key)).chain(service.iter().map(|op| of_service(&op.service))))
+    let txn::Op { kv, service, node: _, check, session: _ } = operation;
+    let keys = kv.iter().map(|op| of_key(&op.dir_ent.key));
+    let services = service.iter().map(|op| of_service(&op.service));
+    highest(keys.chain(services).chain(check.iter().map(|op| of_check(&op.check))))
 }
 
 fn of_config_entry(entry: &Entry) -> Level {

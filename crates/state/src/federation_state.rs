@@ -214,7 +214,7 @@ impl Query for FederatedGateways {
         let count = |answer: &Self::Answer| answer.values().map(Vec::len).sum::<usize>();
         let before = count(answer);
         answer.retain(|_, gateways| {
-            gateways.retain(|gateway| gateway.is_readable(may));
+            crate::health::redact_instances(gateways, may);
             !gateways.is_empty()
         });
         count(answer) != before

@@ -640,6 +640,7 @@ impl TxnResponse {
             TxnResult { check: Some(check), .. } => may.allows(Need::read(Resource::Service(&check.service_name))),
             _ => true,
         });
+        health::hide_secrets(results.iter_mut().filter_map(|result| result.check.as_mut()), may);
         results.len() != before
     }
 }

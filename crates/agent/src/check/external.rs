@@ -5,24 +5,21 @@
 //!
 //! Not here: schedules, confirmations and writes (`cluster::external`).
 
-use std::io::ErrorKind;
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::Error;
 use cluster::external::{FetchChecks, JOBS_MAX, Job, Report, RunResult};
-use futures_util::StreamExt as _;
-use futures_util::stream::FuturesUnordered;
-use net::dial;
-use net::http_client::{Proxies, Url};
-use net::ping::Ping;
-use state::health::Definition;
-use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep, timeout};
-use wire::duration::GoDuration;
+use local::check::Obstacle;
+use net::http_client::Proxies;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use super::attempt::Attempts;
 use super::definition::CheckType;
+use super::ping::Ping;
 use super::probe::{Probe, ProbeContext, Trust};
-use super::{Status, Verdict, output};
+use super::{INTERVAL_MIN, Status, Verdict, output};
 use crate::{Agent, Settings};
 
 /// How often an agent without results asks for work. That also tells the leader that it is alive.
@@ -33,62 +30,53 @@ const BATCH_PAUSE: Duration = Duration::from_millis(100);
 const LONG_PAUSE: Duration = Duration::from_secs(3);
 /// A frozen leader is given up after this time.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
-const RUNS_MAX: usize = 2048;
-/// The runs may take this part of the files that the process may have open.
-const OPEN_FILES_DIVISOR: u64 = 8;
+/// How many jobs may wait beside those that run.
+const WAITING_MAX: usize = 1 << 14;
+/// A job that gets no place in this time is dropped. The leader soon gives it to another agent.
+const PLACE_WAIT: Duration = Duration::from_secs(3);
 
 /// `None` unless this agent runs checks of the catalog.
 pub(super) fn context(settings: &Settings) -> Option<ProbeContext> {
     let networks = settings.external_checks.clone()?;
-    let trust = Trust::new(net::tls::Settings { cert_file: None, key_file: None, ..settings.check_tls.clone() });
+    let trust = Trust::new(net::tls::Settings {
+        other_name: None,
+        cert_file: None,
+        key_file: None,
+        ..settings.check_tls.clone()
+    });
     let (bytes_max, redirects) = (settings.check_output_max, settings.disable_check_redirects);
     Some(ProbeContext { networks, ..ProbeContext::new(bytes_max, redirects, trust, Proxies::default(), None) })
 }
 
 impl Agent {
     pub(crate) async fn run_external_checks(self) {
+        if let Some(server) = self.cluster().server() {
+            server.yield_checks_to(&self.settings().esm_service);
+        }
+
         let Some(context) = &self.shared.runners.external else { return };
-        let (done, finished) = mpsc::unbounded_channel();
-        let (handed, mut jobs) = mpsc::unbounded_channel();
-        let running = async {
-            let mut runs = FuturesUnordered::new();
-            loop {
-                tokio::select! {
-                    Some(job) = jobs.recv() => runs.push(run(job, context)),
-                    Some(report) = runs.next() => drop(done.send(report)),
-                }
-            }
-        };
         tokio::select! {
             () = self.stopped() => {}
-            () = self.exchange_jobs(handed, finished) => {}
-            () = running => {}
+            () = self.exchange_jobs(context) => {}
         }
     }
 
-    /// Both queues together hold at most [`RUNS_MAX`] items.
-    async fn exchange_jobs(&self, handed: mpsc::UnboundedSender<Job>, mut finished: mpsc::UnboundedReceiver<Report>) {
-        let mut request = FetchChecks {
-            node: self.settings().node_name.clone(),
-            room: net::listen::share_of_open_files(OPEN_FILES_DIVISOR).min(RUNS_MAX),
-            reports: Vec::new(),
-        };
+    async fn exchange_jobs(&self, context: &ProbeContext) {
+        let attempts = &self.shared.runners.attempts;
+        let mut request = FetchChecks { node: self.settings().node_name.clone(), ..FetchChecks::default() };
+        let mut runs = JoinSet::new();
         let mut last_refusal = None;
         loop {
-            while request.reports.len() < JOBS_MAX
-                && let Ok(report) = finished.try_recv()
-            {
-                request.reports.push(report);
-                request.room += 1;
-            }
+            request.room = attempts.places.count() + WAITING_MAX - runs.len();
             let pause = match self.fetch_jobs(&request).await {
                 Ok(Some(jobs)) => {
-                    (request.reports, last_refusal) = (Vec::new(), None);
+                    let has_more = jobs.len() >= JOBS_MAX;
+                    request.reports.clear();
+                    last_refusal = None;
                     for job in jobs.into_iter().take(request.room) {
-                        request.room -= 1;
-                        let _ = handed.send(job);
+                        runs.spawn(run(job, context, Arc::clone(attempts)));
                     }
-                    IDLE_PAUSE
+                    if has_more { BATCH_PAUSE } else { IDLE_PAUSE }
                 }
                 Ok(None) => LONG_PAUSE,
                 Err(error @ (Error::Refused(_) | Error::UnknownMethod(_) | Error::Unsupported(_))) => {
@@ -100,11 +88,7 @@ impl Agent {
                 // There is no leader. The reports are sent again.
                 Err(_) => IDLE_PAUSE,
             };
-            let began = Instant::now();
-            sleep(BATCH_PAUSE).await;
-            while began.elapsed() < pause && (finished.is_empty() || !request.reports.is_empty()) {
-                sleep(BATCH_PAUSE).await;
-            }
+            collect_reports(&mut runs, &mut request.reports, pause).await;
         }
     }
 
@@ -114,15 +98,59 @@ impl Agent {
     }
 }
 
-async fn run(Job { id, ping: host, definition, timeout }: Job, context: &ProbeContext) -> Report {
-    let (result, output) = match host {
-        Some(host) => ping(&host, timeout.to_std(), context).await,
-        None => connect(definition, timeout, context).await,
-    };
-    Report { id, result, output: output::head(&output, 2 * output::DEFAULT_BYTES_MAX) }
+/// Waits for the pause. New results end it early, unless the leader has not taken the last ones.
+async fn collect_reports(runs: &mut JoinSet<Option<Report>>, reports: &mut Vec<Report>, pause: Duration) {
+    let end = Instant::now() + pause;
+    let is_repeated = !reports.is_empty();
+
+    while Instant::now() < end && (is_repeated || reports.is_empty()) {
+        sleep(BATCH_PAUSE).await;
+        let finished = std::iter::from_fn(|| runs.try_join_next()).flatten().flatten();
+        reports.extend(finished.take(JOBS_MAX - reports.len()));
+    }
 }
 
-async fn connect(definition: Definition, timeout: GoDuration, context: &ProbeContext) -> (RunResult, String) {
+/// There is no report if the agent itself was in trouble.
+fn run(job: Job, context: &ProbeContext, attempts: Arc<Attempts>) -> impl Future<Output = Option<Report>> + use<> {
+    let Job { id, has_hung, .. } = job;
+    let due = Instant::now() + job.delay.to_std().min(INTERVAL_MIN);
+    let interval = job.definition.interval.to_std().clamp(INTERVAL_MIN, 5 * PLACE_WAIT);
+    let probe = probe_of(job, context);
+
+    async move {
+        let Some(probe) = probe else {
+            let output = "this agent cannot run a check of this kind".to_owned();
+            return Some(Report { id, result: RunResult::Refused, output, has_hung: false });
+        };
+
+        sleep_until(due).await;
+        let place = timeout(PLACE_WAIT, attempts.place(&probe, due, interval, has_hung)).await.ok()?;
+        let attempt = attempts.run(&probe, place).await?;
+
+        let result = result_of(&attempt.verdict);
+        let output = output::head(&attempt.verdict.output, 2 * output::DEFAULT_BYTES_MAX);
+        let report = Report { id, result, output, has_hung: attempt.has_hung };
+        (!attempt.is_doubtful || result == RunResult::Unknown).then_some(report)
+    }
+}
+
+fn result_of(verdict: &Verdict) -> RunResult {
+    match (verdict.status, verdict.obstacle) {
+        (Status::Passing, _) => RunResult::Passing,
+        (Status::Warning, _) => RunResult::Warning,
+        (Status::Critical, None) => RunResult::Critical,
+        (Status::Critical, Some(Obstacle::Forbidden)) => RunResult::Refused,
+        (Status::Critical, Some(Obstacle::NoSuchName)) => RunResult::NoSuchName,
+        (Status::Critical, Some(Obstacle::NoNameServer | Obstacle::NoRoute | Obstacle::NoFiles)) => RunResult::Unknown,
+    }
+}
+
+/// It takes no field that would start a program.
+fn probe_of(Job { ping, definition, timeout, .. }: Job, context: &ProbeContext) -> Option<Probe> {
+    if let Some(host) = ping {
+        return Some(Probe::Ping(Ping { host, timeout: timeout.to_std(), networks: context.networks.clone() }));
+    }
+
     let check = CheckType {
         http: definition.http,
         method: definition.method,
@@ -131,60 +159,18 @@ async fn connect(definition: Definition, timeout: GoDuration, context: &ProbeCon
         disable_redirects: definition.disable_redirects,
         tcp: definition.tcp,
         tcp_use_tls: definition.tcp_use_tls,
+        udp: definition.udp,
         grpc: definition.grpc,
         grpc_use_tls: definition.grpc_use_tls,
+        h2ping: definition.h2ping,
+        h2ping_use_tls: definition.h2ping_use_tls,
         tls_server_name: definition.tls_server_name,
         tls_skip_verify: definition.tls_skip_verify,
         output_max_size: definition.output_max_size.try_into().unwrap_or(0),
         // The leader keeps the schedule.
-        interval: super::INTERVAL_MIN.into(),
+        interval: INTERVAL_MIN.into(),
         timeout,
         ..CheckType::default()
     };
-    let deadline = Instant::now() + timeout.to_std();
-    let (Verdict { status, output, .. }, host) = match Probe::new(&check, context) {
-        Ok(Some(Probe::Http(http))) => {
-            (http.run().await, Url::parse(&http.url).ok().map(|url| url.host_name().to_owned()))
-        }
-        Ok(Some(Probe::Tcp(tcp))) => (tcp.run().await, host_of(&tcp.address)),
-        Ok(Some(Probe::Grpc(grpc))) => (grpc.run().await, grpc.target.split('/').next().and_then(host_of)),
-        _ => return (RunResult::Refused, "this agent cannot run a check of this kind".to_owned()),
-    };
-    let result = match (status, host) {
-        (Status::Passing, _) => RunResult::Passing,
-        (Status::Warning, _) => RunResult::Warning,
-        (Status::Critical, Some(host)) if is_forbidden(&host, deadline, context).await => RunResult::Refused,
-        (Status::Critical, _) => RunResult::Critical,
-    };
-    (result, output)
-}
-
-fn host_of(address: &str) -> Option<String> {
-    dial::split_host_port(address).ok().map(|(host, _)| host.to_owned())
-}
-
-/// Only explains a failure. The connection has had its own look at the addresses.
-async fn is_forbidden(host: &str, deadline: Instant, context: &ProbeContext) -> bool {
-    dial::lookup(host, Some(deadline)).await.is_ok_and(|all| !all.into_iter().any(|one| context.networks.allows(one)))
-}
-
-async fn ping(host: &str, limit: Duration, context: &ProbeContext) -> (RunResult, String) {
-    let (deadline, said) = (Instant::now() + limit, |text: &dyn std::fmt::Display| format!("ping {host}: {text}"));
-    let address = match dial::lookup(host, Some(deadline)).await {
-        Ok(all) => all.into_iter().filter(|one| context.networks.allows(*one)).min_by_key(std::net::IpAddr::is_ipv6),
-        Err(cause) => return (RunResult::Critical, said(&cause)),
-    };
-    let socket = match address.map(Ping::open) {
-        None => return (RunResult::Refused, said(&dial::DialCause::OutsideNetworks)),
-        Some(Err(error)) if error.kind() == ErrorKind::PermissionDenied => {
-            return (RunResult::Refused, said(&"the agent's group is not in net.ipv4.ping_group_range"));
-        }
-        Some(Err(error)) => return (RunResult::Critical, said(&error)),
-        Some(Ok(socket)) => socket,
-    };
-    match tokio::time::timeout_at(deadline, socket.until_reply(rand::random())).await {
-        Ok(Ok(())) => (RunResult::Passing, said(&"the node answers")),
-        Ok(Err(error)) => (RunResult::Critical, said(&error)),
-        Err(_) => (RunResult::Critical, said(&"no answer")),
-    }
+    Probe::new(&check, context).ok()?
 }

@@ -12,6 +12,7 @@ use futures_util::stream;
 use h2::client::SendRequest;
 use http::{HeaderMap, Request, StatusCode};
 use http_body_util::{BodyExt as _, Full};
+use net::dial::Stream;
 use net::networks::Networks;
 use prost::Message;
 use tokio::time::Instant;
@@ -64,28 +65,22 @@ struct GrpcResponse {
 impl Grpc {
     pub async fn run(&self) -> Verdict {
         let target = self.proxy_target.as_ref().unwrap_or(&self.target);
-        match self.serving_status(target).await {
+        let server = target.split('/').next().unwrap_or_default();
+        let deadline = Instant::now() + self.timeout;
+        let stream = match tcp::connect(server, self.tls.as_ref(), self.timeout, &self.networks).await {
+            Ok(stream) => stream,
+            Err(error) => return Verdict::failed(dial_text(&error), error.obstacle),
+        };
+
+        match self.serving_status(stream, server, deadline).await {
             Ok(SERVING) => Verdict::passing(format!("gRPC check {target}: success")),
             Ok(status) => Verdict::critical(format!("gRPC {target} serving status: {}", status_name(status))),
             Err(text) => Verdict::critical(text),
         }
     }
 
-    async fn serving_status(&self, target: &str) -> Result<i32, String> {
-        let deadline = Instant::now() + self.timeout;
-        let server = target.split('/').next().unwrap_or_default();
+    async fn serving_status(&self, stream: Stream, server: &str, deadline: Instant) -> Result<i32, String> {
         let service = self.target.split_once('/').map_or("", |(_, service)| service);
-        let stream = tcp::connect(server, self.tls.as_ref(), self.timeout, &self.networks).await.map_err(|error| {
-            if error.timed_out {
-                return not_ready_text();
-            }
-            let stage = if error.in_handshake {
-                "transport: authentication handshake failed"
-            } else {
-                "transport: Error while dialing"
-            };
-            connection_text(&format!("{stage}: {}", error.text))
-        })?;
         let seen = ReceivedPrefix::default();
         let authority = self.authority.as_deref().unwrap_or(server);
         let call = async {
@@ -102,6 +97,14 @@ impl Grpc {
             Err(_) => Err(not_ready_text()),
         }
     }
+}
+
+fn dial_text(error: &tcp::ConnectError) -> String {
+    if error.timed_out && error.obstacle.is_none() {
+        return not_ready_text();
+    }
+    let stage = if error.in_handshake { "authentication handshake failed" } else { "Error while dialing" };
+    connection_text(&format!("transport: {stage}: {}", error.text))
 }
 
 fn connection_text(cause: &str) -> String {

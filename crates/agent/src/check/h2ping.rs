@@ -19,16 +19,17 @@ pub struct H2Ping {
     /// Offers `h2` to the server.
     pub tls: Option<net::tls::ClientConfig>,
     pub timeout: Duration,
+    pub networks: Networks,
 }
 
 impl H2Ping {
     pub async fn run(&self) -> Verdict {
         let deadline = Instant::now() + self.timeout;
-        let stream = match tcp::connect(&self.target, self.tls.as_ref(), self.timeout, &Networks::default()).await {
+        let stream = match tcp::connect(&self.target, self.tls.as_ref(), self.timeout, &self.networks).await {
             Ok(stream) => stream,
             Err(error) => {
                 let text = format!("Failed to dial to {}: {}", self.target, error.text);
-                return Verdict::critical(text);
+                return Verdict::failed(text, error.obstacle);
             }
         };
         let seen = ReceivedPrefix::default();
@@ -54,6 +55,7 @@ mod tests {
     async fn check(port: u16, encrypt: bool, expect: &str) {
         let settings = net::tls::Settings { skip_verify: true, ..Default::default() };
         let ping = H2Ping {
+            networks: super::Networks::default(),
             target: format!("127.0.0.1:{port}"),
             tls: encrypt.then(|| settings.when_needed().with_protocols(&[b"h2"])),
             timeout: Duration::from_millis(500),

@@ -11,7 +11,7 @@ use net::http_client::{Client, HttpError, Proxies, Redirects, Request};
 use net::networks::Networks;
 
 use super::output::Tail;
-use super::{Status, Verdict};
+use super::{Status, Verdict, obstacle};
 
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 /// Reading stops after this much of a body; the output is the tail of what was read.
@@ -48,7 +48,7 @@ impl Http {
         };
         let mut response = match sent {
             Ok(response) => response,
-            Err(error) => return Verdict::critical(error.to_string()),
+            Err(error) => return Verdict::failed(error.to_string(), obstacle::of_request(&error.cause)),
         };
         let mut tail = Tail::new(self.output_bytes_max);
         // Compat: a body that breaks off or trickles beyond the timeout does not change the verdict.

@@ -7,13 +7,18 @@
 //! Not here: which checks exist, thresholds, TTL checks, and aliases of this node (`local`).
 
 mod alias;
+mod attempt;
 pub mod docker;
 mod external;
 pub mod grpc;
 mod h2_link;
 pub mod h2ping;
 pub mod http;
+mod lateness;
+mod obstacle;
 pub mod os_service;
+pub mod ping;
+mod places;
 pub mod probe;
 pub(crate) mod runner;
 pub(crate) mod running;

@@ -54,7 +54,7 @@ impl OsService {
             command.args(first).args(["is-active", "--", &unit]);
             command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true).spawn()
         };
-        match async { PROGRAMS.run(start).await?.wait_with_output().await }.await {
+        match async { PROGRAMS.run_at_once(start).await??.wait_with_output().await }.await {
             Ok(answer) => self.judge(&answer.stdout, &answer.stderr),
             Err(error) => {
                 let program = program.to_string_lossy();

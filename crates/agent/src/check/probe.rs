@@ -3,7 +3,9 @@
 //! Invariants: making a probe touches neither the network nor files; certificates are read at the first handshake.
 
 use std::ffi::OsString;
+use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use net::http_client::Proxies;
 use net::networks::Networks;
 
@@ -15,6 +17,7 @@ use super::h2ping::{self, H2Ping};
 use super::http::{self, Http};
 use super::os_service::{self, OsService};
 use super::output;
+use super::ping::Ping;
 use super::script::{self, Lingering, Script};
 use super::tcp::{self, Tcp};
 use super::udp::{self, Udp};
@@ -28,7 +31,7 @@ pub struct ProbeContext {
     pub disable_redirects: bool,
     pub trust: Trust,
     pub proxies: Proxies,
-    /// Where HTTP, TCP and gRPC checks may connect.
+    /// Where checks may connect.
     pub networks: Networks,
     /// `DOCKER_HOST`, empty when not set.
     pub docker_host: String,
@@ -61,6 +64,8 @@ impl ProbeContext {
 #[derive(Debug)]
 pub struct Trust {
     verifying: net::tls::ClientConfig,
+    /// For checks with `tls_server_name`. It accepts no other name.
+    named: net::tls::ClientConfig,
     /// For checks with `tls_skip_verify`.
     skipping: net::tls::ClientConfig,
 }
@@ -69,17 +74,27 @@ impl Trust {
     pub fn new(settings: net::tls::Settings) -> Trust {
         let settings = net::tls::Settings { offers_cbc: true, ..settings };
         let skipping = net::tls::Settings { skip_verify: true, ..settings.clone() };
-        Trust { verifying: settings.when_needed(), skipping: skipping.when_needed() }
+        let verifying = settings.when_needed();
+        let named = match settings.other_name {
+            Some(_) => net::tls::Settings { other_name: None, ..settings }.when_needed(),
+            None => verifying.clone(),
+        };
+        Trust { verifying, named, skipping: skipping.when_needed() }
     }
 
     /// Reloads the certificates for future runs.
     pub fn reload(&self) {
         self.verifying.reload();
+        self.named.reload();
         self.skipping.reload();
     }
 
     fn config(&self, check: &CheckType) -> net::tls::ClientConfig {
-        let shared = if check.tls_skip_verify { &self.skipping } else { &self.verifying };
+        let shared = match check.tls_server_name.as_str() {
+            _ if check.tls_skip_verify => &self.skipping,
+            "" => &self.verifying,
+            _ => &self.named,
+        };
         shared.with_server_name(Some(check.tls_server_name.clone()))
     }
 }
@@ -95,6 +110,7 @@ pub enum Probe {
     Udp(Udp),
     Grpc(Grpc),
     H2Ping(H2Ping),
+    Ping(Ping),
     Docker(Docker),
     OsService(OsService),
     Script(Script),
@@ -127,9 +143,11 @@ impl Probe {
                 timeout: check.timeout_or(tcp::TIMEOUT_DEFAULT),
                 networks: context.networks.clone(),
             }),
-            Kind::Udp => {
-                Probe::Udp(Udp { address: check.udp.clone(), timeout: check.timeout_or(udp::TIMEOUT_DEFAULT) })
-            }
+            Kind::Udp => Probe::Udp(Udp {
+                address: check.udp.clone(),
+                timeout: check.timeout_or(udp::TIMEOUT_DEFAULT),
+                networks: context.networks.clone(),
+            }),
             Kind::Grpc => Probe::Grpc(Grpc {
                 target: check.grpc.clone(),
                 proxy_target: Some(check.proxy_grpc.clone()).filter(|proxy| !proxy.is_empty()),
@@ -142,6 +160,7 @@ impl Probe {
                 target: check.h2ping.clone(),
                 tls: check.h2ping_use_tls.then(|| trust.config(check).with_protocols(HTTP2)),
                 timeout: check.timeout_or(h2ping::TIMEOUT_DEFAULT),
+                networks: context.networks.clone(),
             }),
             Kind::Docker => Probe::Docker(Docker {
                 engine: Engine::parse(&context.docker_host)?,
@@ -164,18 +183,43 @@ impl Probe {
         Ok(Some(probe))
     }
 
+    pub(super) fn timeout(&self) -> Duration {
+        match self {
+            Probe::Http(Http { timeout, .. })
+            | Probe::Tcp(Tcp { timeout, .. })
+            | Probe::Udp(Udp { timeout, .. })
+            | Probe::Grpc(Grpc { timeout, .. })
+            | Probe::H2Ping(H2Ping { timeout, .. })
+            | Probe::Ping(Ping { timeout, .. })
+            | Probe::Docker(Docker { timeout, .. })
+            | Probe::OsService(OsService { timeout, .. })
+            | Probe::Script(Script { timeout, .. }) => *timeout,
+        }
+    }
+
+    /// How many files a run usually keeps open. A program takes one for the process, and one for each pipe.
+    pub(super) fn files(&self) -> u32 {
+        match self {
+            Probe::Script(_) => 2,
+            Probe::OsService(_) => 3,
+            _ => 1,
+        }
+    }
+
+    /// Each kind is boxed, so that a check has the memory of a run only while it runs.
     pub async fn run(&self) -> (Verdict, Option<Lingering>) {
-        let verdict = match self {
-            Probe::Http(http) => http.run().await,
-            Probe::Tcp(tcp) => tcp.run().await,
-            Probe::Udp(udp) => udp.run().await,
-            Probe::Grpc(grpc) => grpc.run().await,
-            Probe::H2Ping(h2ping) => h2ping.run().await,
-            Probe::Docker(docker) => docker.run().await,
-            Probe::OsService(os_service) => os_service.run().await,
-            Probe::Script(script) => return script.run().await,
+        let run = match self {
+            Probe::Http(http) => http.run().boxed(),
+            Probe::Tcp(tcp) => tcp.run().boxed(),
+            Probe::Udp(udp) => udp.run().boxed(),
+            Probe::Grpc(grpc) => grpc.run().boxed(),
+            Probe::H2Ping(h2ping) => h2ping.run().boxed(),
+            Probe::Ping(ping) => ping.run().boxed(),
+            Probe::Docker(docker) => docker.run().boxed(),
+            Probe::OsService(os_service) => os_service.run().boxed(),
+            Probe::Script(script) => return script.run().boxed().await,
         };
-        (verdict, None)
+        (run.await, None)
     }
 }
 

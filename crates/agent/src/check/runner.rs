@@ -1,21 +1,23 @@
-//! Runs checks at their intervals: each check one run at a time, and a limited number of checks at once.
+//! Runs checks at their intervals, each check one run at a time.
 //!
 //! Invariants: after the first runs, each run starts one interval after the last one ended, or up to [`TICK`] sooner;
 //! a killed program is waited for before the check runs again; dropping a runner stops its check and kills the program
 //! it was running; when the receiver of reports is slow, checks wait, so that no report is lost and none pile up.
-//! Not here: choosing random numbers.
+//! Not here: choosing random numbers, and what the runs share (`attempt.rs`).
 
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 
+use super::attempt::{Attempt, Attempts};
 use super::probe::Probe;
 use super::{INTERVAL_MIN, Reporter};
 
-/// How many checks of one agent run at the same moment; the others wait for their turn.
-pub(crate) const RUNS_AT_ONCE_MAX: usize = 256;
+/// A run whose failure may be the agent's own is repeated, after this pause.
+const REPEAT_PAUSE: Duration = Duration::from_millis(250);
+/// After this time such a failure counts. Otherwise a dead target could pass for ever.
+const DOUBT_MAX: Duration = Duration::from_secs(30);
 
 /// Checks without a result start this far apart. The first one starts at once, and a restarted agent with hundreds of
 /// checks does not query one backend with all of them at the same moment.
@@ -88,32 +90,43 @@ impl Drop for Runner {
 }
 
 impl Runner {
-    pub(crate) fn start(probe: Probe, schedule: Schedule, turns: Arc<Semaphore>, reporter: Reporter) -> Runner {
+    pub(super) fn start(probe: Probe, schedule: Schedule, attempts: Arc<Attempts>, reporter: Reporter) -> Runner {
         static FIRST_START: LazyLock<Instant> = LazyLock::new(Instant::now);
-        let task = tokio::spawn(async move {
-            tokio::time::sleep(schedule.first_delay).await;
-            let mut pause = schedule.second_delay;
+
+        Runner::follow(async move {
+            let mut pause = schedule.first_delay;
+            let mut next_pause = schedule.second_delay;
+            let mut has_hung = false;
+            let mut doubted_since = None;
             loop {
-                let Ok(turn) = turns.acquire().await else {
-                    return;
-                };
-                let (verdict, lingering) = probe.run().await;
-                drop(turn);
-                tracing::debug!(check = %reporter.check_id, status = %verdict.status, "check ran");
-                if !reporter.report(verdict).await {
-                    return;
+                let sleep = tokio::time::sleep(pause);
+                let due = sleep.deadline();
+                sleep.await;
+
+                let place = attempts.place(&probe, due, schedule.interval, has_hung).await;
+                let attempt = attempts.run(&probe, place).await;
+                has_hung = attempt.as_ref().is_none_or(|attempt| attempt.has_hung);
+                pause = REPEAT_PAUSE;
+                let Some(Attempt { verdict, lingering, is_doubtful, .. }) = attempt else { continue };
+
+                doubted_since = is_doubtful.then(|| doubted_since.unwrap_or_else(Instant::now));
+                if doubted_since.is_none_or(|since| since.elapsed() >= DOUBT_MAX) {
+                    tracing::debug!(check = %reporter.check_id, status = %verdict.status, "check ran");
+                    if !reporter.report(verdict).await {
+                        return;
+                    }
+                    pause = std::mem::replace(&mut next_pause, schedule.interval);
                 }
+
                 if let Some(lingering) = lingering {
                     lingering.end().await;
                 }
-                tokio::time::sleep(until_tick(FIRST_START.elapsed(), pause)).await;
-                pause = schedule.interval;
+                pause = until_tick(FIRST_START.elapsed(), pause);
             }
-        });
-        Runner { task }
+        })
     }
 
-    /// Runs `work`, the watch loop of an alias check, until dropped.
+    /// Runs `work`, such as the watch loop of an alias check, until dropped.
     pub(crate) fn follow(work: impl Future<Output = ()> + Send + 'static) -> Runner {
         Runner { task: tokio::spawn(work) }
     }
@@ -125,9 +138,8 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use futures_util::{Stream, StreamExt};
-    use tokio::sync::Semaphore;
 
-    use super::{Runner, START_SPACING, Schedule, StartQueue, until_tick};
+    use super::{Attempts, Runner, START_SPACING, Schedule, StartQueue, until_tick};
     use crate::check::probe::Probe;
     use crate::check::script::Script;
     use crate::check::{Reporter, Status, Verdict};
@@ -147,9 +159,9 @@ mod tests {
         Schedule { interval, first_delay: Duration::ZERO, second_delay: interval }
     }
 
-    fn start(line: &str, turns: Arc<Semaphore>) -> (Runner, impl Stream<Item = Verdict> + Unpin + use<>) {
+    fn start(line: &str, attempts: Arc<Attempts>) -> (Runner, impl Stream<Item = Verdict> + Unpin + use<>) {
         let (reporter, reports) = Reporter::for_test();
-        (Runner::start(script(line, BOUND), soon(), turns, reporter), reports)
+        (Runner::start(script(line, BOUND), soon(), attempts, reporter), reports)
     }
 
     async fn next(reports: &mut (impl Stream<Item = Verdict> + Unpin)) -> Verdict {
@@ -194,7 +206,9 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let held = directory.path().join("held").display().to_string();
         let line = format!("mkdir {held} || {{ echo overlap; exit 2; }}; sleep 0.05; rmdir {held}");
-        let (_runner, mut reports) = start(&line, Arc::new(Semaphore::new(1)));
+        let attempts = Arc::new(Attempts::new(16));
+        attempts.open();
+        let (_runner, mut reports) = start(&line, attempts);
         for _ in 0..5 {
             let report = next(&mut reports).await;
             assert_eq!((report.status, report.output.as_str()), (Status::Passing, ""));
@@ -203,11 +217,11 @@ mod tests {
 
     #[tokio::test]
     async fn checks_wait_for_their_turn() {
-        let turns = Arc::new(Semaphore::new(0));
-        let (runner, mut reports) = start("exit 0", Arc::clone(&turns));
+        let attempts = Arc::new(Attempts::new(16));
+        let (runner, mut reports) = start("exit 0", Arc::clone(&attempts));
         let early = tokio::time::timeout(Duration::from_millis(100), reports.next()).await;
         assert!(early.is_err());
-        turns.add_permits(1);
+        attempts.open();
         assert_eq!(next(&mut reports).await.status, Status::Passing);
         drop(runner);
         assert!(tokio::time::timeout(BOUND, reports.count()).await.is_ok(), "the reports end with the runner");

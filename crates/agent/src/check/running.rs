@@ -14,17 +14,20 @@ use server::{ReadMode, ReadOptions};
 use state::Index;
 use state::catalog::{CatalogNodeServices, NodeQuery};
 use state::health::HealthNodeChecks;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 
+use super::attempt::Attempts;
 use super::docker::Engine;
 use super::probe::{Probe, ProbeContext, Trust};
-use super::runner::{RUNS_AT_ONCE_MAX, Runner, Schedule, StartQueue};
+use super::runner::{Runner, Schedule, StartQueue};
 use super::{Reporter, Verdict, alias};
 use crate::{Agent, Settings};
 
+/// The runs of all checks may take this part of the files that the process may have open.
+const OPEN_FILES_DIVISOR: u64 = 2;
+
 pub(crate) struct Runners {
-    /// Limits the runs of all checks. It has no permits until [`Runners::allow_runs`].
-    turns: Arc<Semaphore>,
+    pub attempts: Arc<Attempts>,
     starts: StartQueue,
     context: ProbeContext,
     /// Set if this agent runs checks of the catalog.
@@ -34,7 +37,7 @@ pub(crate) struct Runners {
 impl Runners {
     pub(crate) fn new(settings: &Settings) -> Self {
         Runners {
-            turns: Arc::new(Semaphore::new(0)),
+            attempts: Arc::new(Attempts::new(net::listen::share_of_open_files(OPEN_FILES_DIVISOR))),
             starts: StartQueue::default(),
             context: ProbeContext::new(
                 settings.check_output_max,
@@ -58,7 +61,7 @@ impl Runners {
 
     /// Lets the checks probe their targets. Call it once.
     pub(crate) fn allow_runs(&self) {
-        self.turns.add_permits(RUNS_AT_ONCE_MAX);
+        self.attempts.open();
     }
 
     /// Reads the certificates of checks again.
@@ -84,7 +87,7 @@ impl Runners {
         } else {
             Schedule::spread(interval, random)
         };
-        Runner::start(probe, schedule, Arc::clone(&self.turns), reporter)
+        Runner::start(probe, schedule, Arc::clone(&self.attempts), reporter)
     }
 }
 

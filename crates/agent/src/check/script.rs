@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use local::check::Obstacle;
 use net::blocking::PROGRAMS;
 use platform::programs::{self, Child, Group, Output};
 use tokio::io::AsyncReadExt;
@@ -17,7 +18,7 @@ use super::output::Tail;
 use super::{Status, Verdict};
 
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
-const READ_BYTES: usize = 8192;
+const READ_BYTES: usize = 2048;
 
 #[derive(Clone, Debug)]
 pub struct Script {
@@ -38,10 +39,11 @@ impl Lingering {
 impl Script {
     pub async fn run(&self) -> (Verdict, Option<Lingering>) {
         let (deadline, script) = (Instant::now() + self.timeout, self.clone());
-        let mut starting = Box::pin(PROGRAMS.run(move || script.start()));
+        let mut starting = Box::pin(PROGRAMS.run_at_once(move || script.start()));
         let (group, mut child, mut output) = match timeout_at(deadline, &mut starting).await {
-            Ok(Ok(started)) => started,
-            Ok(Err(text)) => return (at_once(text), None),
+            Ok(Ok(Ok(started))) => started,
+            Ok(Ok(Err(failure))) => return (failure, None),
+            Ok(Err(error)) => return (self.not_started(&error), None),
             Err(_) => return (at_once(self.timed_out()), Some(Lingering(Box::pin(async { drop(starting.await) })))),
         };
         let mut tail = Tail::new(self.output_bytes_max);
@@ -70,20 +72,29 @@ impl Script {
         (Verdict::new(status, tail.report()), None)
     }
 
+    fn program(&self) -> &str {
+        self.args.first().map(String::as_str).unwrap_or_default()
+    }
+
+    fn not_started(&self, error: &std::io::Error) -> Verdict {
+        let obstacle = platform::files::is_out_of_descriptors(error).then_some(Obstacle::NoFiles);
+        Verdict { obstacle, ..at_once(spawn_error(self.program(), error)) }
+    }
+
     fn timed_out(&self) -> String {
         format!("Timed out ({}) running check", GoDuration::from(self.timeout))
     }
 
     /// The guard is made here, because the check may be stopped while its program starts.
     #[expect(clippy::disallowed_methods, reason = "runs in a lane")]
-    fn start(&self) -> Result<(GroupGuard, Child, Output), String> {
-        let program = self.args.first().map(String::as_str).unwrap_or_default();
+    fn start(&self) -> Result<(GroupGuard, Child, Output), Verdict> {
+        let program = self.program();
         if program.is_empty() {
-            return Err("exec: no command".to_owned());
+            return Err(at_once("exec: no command".to_owned()));
         }
         let mut command = programs::command(program);
         command.args(&self.args[1..]).kill_on_drop(true);
-        let (child, output) = Child::with_output(command).map_err(|error| spawn_error(program, &error))?;
+        let (child, output) = Child::with_output(command).map_err(|error| self.not_started(&error))?;
         Ok((GroupGuard(child.group()), child, output))
     }
 }

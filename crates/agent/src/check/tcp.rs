@@ -4,11 +4,12 @@
 
 use std::time::Duration;
 
+use local::check::Obstacle;
 use net::dial;
 use net::networks::Networks;
 use tokio::time::Instant;
 
-use super::Verdict;
+use super::{Verdict, obstacle};
 
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 
@@ -27,7 +28,7 @@ impl Tcp {
                 let kind = if self.tls.is_some() { "TCP+TLS" } else { "TCP" };
                 Verdict::passing(format!("{kind} connect {}: Success", self.address))
             }
-            Err(error) => Verdict::critical(error.text),
+            Err(error) => Verdict::failed(error.text, error.obstacle),
         }
     }
 }
@@ -38,6 +39,7 @@ pub(super) struct ConnectError {
     pub text: String,
     pub in_handshake: bool,
     pub timed_out: bool,
+    pub obstacle: Option<Obstacle>,
 }
 
 /// Connects, with TLS if configured. Also the first step of other kinds of checks.
@@ -52,6 +54,7 @@ pub(super) async fn connect(
         text: error.to_string(),
         in_handshake: false,
         timed_out: error.is_timeout(),
+        obstacle: obstacle::of_dial(&error.cause),
     })?;
     let Some(tls) = tls else {
         return Ok(stream);
@@ -59,10 +62,11 @@ pub(super) async fn connect(
     // This address was just dialled, so it can be split.
     let host = dial::split_host_port(address).map_or(address, |(host, _)| host);
     let left = timeout.saturating_sub(started.elapsed());
-    tls.connect(stream, host, Some(left)).await.map_err(|error| ConnectError {
+    Box::pin(tls.connect(stream, host, Some(left))).await.map_err(|error| ConnectError {
         text: error.to_string(),
         in_handshake: true,
         timed_out: error == net::tls::TlsError::Timeout,
+        obstacle: None,
     })
 }
 

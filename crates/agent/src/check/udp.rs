@@ -8,43 +8,49 @@
 use std::time::Duration;
 
 use net::dial;
+use net::networks::Networks;
 use tokio::time::{Instant, timeout_at};
 
-use super::Verdict;
+use super::{Verdict, obstacle};
 
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
-/// On Windows, a packet that does not fit is an error.
-const PACKET_BYTES_MAX: usize = 65535;
 
 #[derive(Clone, Debug)]
 pub struct Udp {
     pub address: String,
     pub timeout: Duration,
+    pub networks: Networks,
 }
 
 impl Udp {
     pub async fn run(&self) -> Verdict {
         match self.exchange().await {
-            Err(text) => Verdict::critical(text),
+            Err(failure) => failure,
             Ok(()) => Verdict::passing(format!("UDP connect {}: Success", self.address)),
         }
     }
 
     /// Sends an empty datagram and waits for anything to come back.
-    async fn exchange(&self) -> Result<(), String> {
+    async fn exchange(&self) -> Result<(), Verdict> {
         let deadline = Instant::now() + self.timeout;
-        let Ok(socket) = timeout_at(deadline, dial::udp(&self.address, None)).await else { return Ok(()) };
-        let socket = socket.map_err(|error| error.to_string())?;
+        let socket = dial::udp(&self.address, Some(self.timeout), &self.networks).await;
+        let socket = socket.map_err(|error| Verdict::failed(error.to_string(), obstacle::of_dial(&error.cause)))?;
+
         let end = |address: std::io::Result<std::net::SocketAddr>| address.map(|a| a.to_string()).unwrap_or_default();
         let route = format!("udp {}->{}", end(socket.local_addr()), end(socket.peer_addr()));
-        socket.send(&[]).await.map_err(|error| dial::operation_error("write", &route, error).to_string())?;
-        let mut answer = vec![0; PACKET_BYTES_MAX];
-        let read = match timeout_at(deadline, socket.recv(&mut answer)).await {
+        let failure = |operation, error| {
+            let obstacle = obstacle::of_system(&error);
+            Verdict::failed(dial::operation_error(operation, &route, error).to_string(), obstacle)
+        };
+        socket.send(&[]).await.map_err(|error| failure("write", error))?;
+
+        // This needs no buffer for the answer, which may have 64 KiB.
+        let read = match timeout_at(deadline, socket.peek_sender()).await {
             Ok(read) => read.map(drop),
             // Not every system wakes a reader for an error.
             Err(_) => socket.take_error().and_then(|error| error.map_or(Ok(()), Err)),
         };
-        read.map_err(|error| dial::operation_error("read", &route, error).to_string())
+        read.map_err(|error| failure("read", error))
     }
 }
 
@@ -55,7 +61,11 @@ mod tests {
     use tokio::net::UdpSocket;
 
     async fn run(port: u16) -> String {
-        let udp = Udp { address: format!("127.0.0.1:{port}"), timeout: Duration::from_millis(300) };
+        let udp = Udp {
+            address: format!("127.0.0.1:{port}"),
+            timeout: Duration::from_millis(300),
+            networks: super::Networks::default(),
+        };
         let verdict = udp.run().await;
         format!("{}|{}", verdict.status, verdict.output).replace(&port.to_string(), "PORT")
     }
@@ -85,7 +95,11 @@ mod tests {
 
     #[tokio::test]
     async fn bad_addresses_are_named() {
-        let udp = Udp { address: "127.0.0.1".to_owned(), timeout: Duration::from_secs(1) };
+        let udp = Udp {
+            address: "127.0.0.1".to_owned(),
+            timeout: Duration::from_secs(1),
+            networks: super::Networks::default(),
+        };
         let verdict = udp.run().await;
         assert_eq!(verdict.output, "dial udp: address 127.0.0.1: missing port in address");
     }

@@ -26,6 +26,11 @@ impl Agent {
         if let Some(server) = self.cluster().answering_server() {
             return server_readiness(server, is_stale);
         }
+        // This comes first, because a load balancer may not wait as long as the agent waits for a silent server.
+        if is_stale && self.cluster().answers_without_servers() {
+            return Ok(());
+        }
+
         match tokio::time::timeout(SERVER_WAIT, self.cluster().leader_address()).await {
             Ok(Ok(leader)) if leader.is_empty() && !is_stale => Err(NO_LEADER),
             Ok(Ok(_)) => Ok(()),

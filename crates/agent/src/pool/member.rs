@@ -47,6 +47,7 @@ struct Shared {
     waiting: Arc<Mutex<PendingRequests>>,
     /// Until its one reader has taken it.
     direct_packets: Mutex<Option<mpsc::Receiver<Bytes>>>,
+    unsynced_packets: Mutex<Option<mpsc::Receiver<Bytes>>>,
     stop: CancellationToken,
 }
 
@@ -134,6 +135,7 @@ impl Pool {
         let record = record.keep();
         let (kept, mut changes) = mpsc::channel(16);
         let (direct, direct_packets) = mpsc::channel(DIRECT_MAX);
+        let (unsynced, unsynced_packets) = mpsc::channel(DIRECT_MAX);
         let above = {
             let (told, is_lan) = (told.clone(), settings.kind == PoolKind::Lan);
             let (changed, waiting, sealing) = (Arc::clone(&changed), Arc::clone(&waiting), Arc::clone(&shown_envelope));
@@ -149,7 +151,10 @@ impl Pool {
                     }
                 }
                 // If the queue is full, the sender repeats it.
-                Output::Direct(packet) if is_lan => drop(direct.try_send(packet)),
+                Output::Direct(packet) if is_lan => {
+                    let queue = if cluster::unsynced::Message::is_in(&packet) { &unsynced } else { &direct };
+                    drop(queue.try_send(packet));
+                }
                 Output::Snapshot(write) => record.take(write),
                 Output::KeyringChanged { change, keyring } => {
                     let keyring_now = Some(Arc::new(keyring.clone()));
@@ -197,6 +202,7 @@ impl Pool {
             changed,
             waiting,
             direct_packets: Mutex::new(Some(direct_packets)),
+            unsynced_packets: Mutex::new(Some(unsynced_packets)),
             stop,
         };
         let pool = Pool { shared: Arc::new(shared) };
@@ -333,6 +339,10 @@ impl Pool {
 
     pub(super) fn take_direct_packets(&self) -> Option<mpsc::Receiver<Bytes>> {
         self.shared.direct_packets.lock().take()
+    }
+
+    pub(super) fn take_unsynced_packets(&self) -> Option<mpsc::Receiver<Bytes>> {
+        self.shared.unsynced_packets.lock().take()
     }
 
     /// Sends packets to members by name. Returns this member's health score, which rises when its probes fail.

@@ -152,14 +152,6 @@ pub(crate) enum PoolEvent {
 }
 
 impl Agent {
-    /// Whether this agent has begun to leave the LAN pool.
-    #[must_use]
-    pub fn is_leaving(&self) -> bool {
-        let members = self.lan_view().unwrap_or_default();
-        let own = members.iter().find(|member| member.name == self.settings().node_name);
-        own.is_some_and(|own| matches!(own.status, MemberStatus::Leaving | MemberStatus::Left))
-    }
-
     /// Serf also joins the members from before a restart by itself, and other agents may join this one.
     fn announce_if_joined(&self) {
         let members = self.lan_view().unwrap_or_default();
@@ -437,6 +429,11 @@ impl Agent {
     /// The packets that other agents send to this one. Only the first call gets them.
     pub(crate) fn take_direct_packets(&self) -> Option<mpsc::Receiver<bytes::Bytes>> {
         self.pool(false)?.take_direct_packets()
+    }
+
+    /// The same for the messages of `cluster::unsynced`.
+    pub(crate) fn take_unsynced_packets(&self) -> Option<mpsc::Receiver<bytes::Bytes>> {
+        self.pool(false)?.take_unsynced_packets()
     }
 
     /// Sends packets to members of the LAN pool. Returns this member's health score.

@@ -110,6 +110,7 @@ impl Subscription {
                 let may = self.authorizer(server).await?;
                 let readable_since = check(server, &self.origin, &self.selection, &may, &mut self.checked)?;
                 changes.retain(|(_, change)| change.is_readable(&*may));
+                changes = changes.into_iter().map(|(index, change)| (index, change.shown_to(&*may))).collect();
                 // The token may have lost a permission and got it back while these changes were queued.
                 let has_older = changes.first().is_some_and(|(index, _)| *index < readable_since);
                 if has_older || self.cursor.scope != Some(server.watch_scope(&*may)) {

@@ -213,7 +213,9 @@ impl Pusher {
         if self.transport == Transport::Stream {
             return Ok(SinkTransport::Tcp(dial::tcp(&self.address, None).await.map_err(io::Error::other)?));
         }
-        Ok(SinkTransport::Udp(dial::udp(&self.address, None).await.map_err(io::Error::other)?))
+        Ok(SinkTransport::Udp(
+            dial::udp(&self.address, None, &net::networks::Networks::default()).await.map_err(io::Error::other)?,
+        ))
     }
 
     /// Collects lines until the packet is full or [`BATCH_DELAY`] is over.

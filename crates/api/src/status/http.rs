@@ -59,12 +59,7 @@ async fn ready(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, F
         return Err(Failure::bad_request("readiness is about this agent, so ?dc cannot name another datacenter"));
     }
 
-    let is_stale = req.switch("stale")?;
-    // This comes first, because a load balancer may not wait as long as the agent waits for a silent server.
-    let needs_no_server = is_stale && api.cluster.answers_without_servers() && !api.agent.is_leaving();
-    let readiness = if needs_no_server { Ok(()) } else { api.agent.readiness(is_stale).await };
-
-    Ok(match readiness {
+    Ok(match api.agent.readiness(req.switch("stale")?).await {
         Ok(()) => Reply::text("ready\n"),
         // Not a failure, which would be logged for each probe.
         Err(reason) => Reply::text(format!("{reason}\n")).with_status(StatusCode::SERVICE_UNAVAILABLE),

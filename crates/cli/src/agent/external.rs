@@ -13,9 +13,9 @@ use super::services::text_of;
 use crate::client::{Path, Request};
 use crate::{CommandError, Exit, Invocation};
 
-const TARGETS: [&str; 3] = ["HTTP", "TCP", "GRPC"];
+const TARGETS: [&str; 5] = ["HTTP", "TCP", "UDP", "GRPC", "H2PING"];
 /// The fields of a check that belong into its `Definition`.
-const DEFINITION: [&str; 16] = [
+const DEFINITION: [&str; 22] = [
     "HTTP",
     "Method",
     "Header",
@@ -25,6 +25,9 @@ const DEFINITION: [&str; 16] = [
     "TCPUseTLS",
     "GRPC",
     "GRPCUseTLS",
+    "UDP",
+    "H2PING",
+    "H2PingUseTLS",
     "TLSServerName",
     "TLSSkipVerify",
     "TTL",
@@ -32,6 +35,9 @@ const DEFINITION: [&str; 16] = [
     "Timeout",
     "DeregisterCriticalServiceAfter",
     "OutputMaxSize",
+    "SuccessBeforePassing",
+    "FailuresBeforeWarning",
+    "FailuresBeforeCritical",
 ];
 
 /// A service as the catalog takes it.
@@ -79,22 +85,30 @@ fn check(written: &Value, mut check: Value) -> Result<Value, String> {
             "CheckID" | "Name" | "Notes" | "Status" => check[field] = value.clone(),
             known if DEFINITION.contains(&known) => drop(definition.insert(field.clone(), value.clone())),
             _ if *value == false || *value == 0 => {}
-            "ScriptArgs" => return Err("the cluster runs no scripts; use an HTTP, TCP, gRPC or TTL check".to_owned()),
+            "ScriptArgs" => {
+                return Err("the cluster runs no scripts; use an HTTP, TCP, UDP, gRPC, H2PING or TTL check".to_owned());
+            }
             _ => return Err(format!("a check with {field} is not supported yet with -external")),
         }
     }
     check["Definition"] = definition.into();
     refuse_bad_target(&check["Definition"])?;
+
+    let threshold = |field| check["Definition"][field].as_i64().unwrap_or(0);
+    if threshold("FailuresBeforeWarning") > threshold("FailuresBeforeCritical") {
+        return Err("failures_before_warning cannot be higher than failures_before_critical".to_owned());
+    }
     Ok(check)
 }
 
 /// Such a check could never pass, and might get its service deregistered.
 fn refuse_bad_target(definition: &Value) -> Result<(), String> {
-    let [http, tcp, grpc] = TARGETS.map(|field| text_of(definition, field));
+    let [http, tcp, udp, grpc, h2ping] = TARGETS.map(|field| text_of(definition, field));
     if !http.is_empty() && !Url::parse(http).is_ok_and(|url| matches!(url.scheme, Scheme::Http | Scheme::Https)) {
         return Err(format!("{http:?} is not an http:// or https:// address"));
     }
-    let mut addresses = [tcp, grpc.split('/').next().unwrap_or_default()].into_iter().filter(|own| !own.is_empty());
+    let mut addresses =
+        [tcp, udp, h2ping, grpc.split('/').next().unwrap_or_default()].into_iter().filter(|own| !own.is_empty());
     addresses.try_for_each(|address| net::dial::split_host_port(address).map(drop).map_err(|cause| cause.to_string()))
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - The schedule is only in memory. All its timers start again with a new leader, so none ends early.
-//! - A check has at most one run and one write under way. A result counts only for the record that was run, and is
+//! - A check has at most one round and one write under way. A result counts only for the record that was run, and is
 //!   written with a check-and-set, so it never brings a removed check back.
 //! - Nothing is done for a check unless a live agent's token may change it.
 //!
@@ -20,9 +20,10 @@ use state::txn::{CheckOp, Op, ServiceOp, Verb};
 use state::{Folded, State};
 use tokio::time::Instant;
 
-use super::checkers::{Checkers, hash};
-use super::round::{self, Round, Verdict};
-use super::{FetchChecks, JOBS_MAX, Job, Report};
+use super::checkers::{Checkers, Condition, hash, may_change};
+use super::entry::{Action, Entry, Step};
+use super::round::{self, Round};
+use super::{FetchChecks, JOBS_MAX, Job};
 
 /// The schedule begins this long after the first agent has called, so that the others get their share.
 const WARM_UP: Duration = Duration::from_secs(3);
@@ -33,12 +34,16 @@ const SPREAD_MAX: Duration = Duration::from_secs(5);
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a job waits until its agent fetches it.
+const FETCH_WAIT: Duration = Duration::from_secs(15);
 /// How long a report may take after the timeout of its run.
 const REPORT_WAIT: Duration = Duration::from_secs(5);
 /// The pause after a write has failed, and while no agent may run a check.
 const RETRY: Duration = Duration::from_secs(2);
-/// How often an output is written if nothing else has changed.
-const TEXT_INTERVAL: Duration = Duration::from_secs(300);
+/// A run is handed out this long before it is due, because an idle agent asks for work only twice a second.
+const LEAD: Duration = Duration::from_millis(750);
+/// How many of the checks without an agent are tried with the token of a waiting agent, at each of its calls.
+const OFFERED_MAX: usize = 1024;
 const WRITES_MAX: usize = 256;
 /// A response takes no further job once its definitions have this size.
 const JOB_BYTES_MAX: usize = 1 << 20;
@@ -67,33 +72,6 @@ pub(super) enum Beat {
     Unattended,
 }
 
-struct Entry {
-    /// The record that the timers belong to.
-    check: Arc<HealthCheck>,
-    method: Method,
-    /// Its place in `Board::wakes`.
-    wake: Option<Instant>,
-    /// When the TTL was renewed, or when the round began.
-    since: Instant,
-    critical_since: Option<Instant>,
-    /// When this leader has last written the output.
-    written: Option<Instant>,
-    /// The agent that runs it instead of the first of its ranking.
-    pinned: Option<String>,
-    round: Round,
-    job: Option<u64>,
-    /// The agent that last ran it is gone, and all others refuse it.
-    awaits_agent: bool,
-}
-
-impl Entry {
-    /// When its service is deregistered.
-    fn end(&self) -> Option<Instant> {
-        let after = self.check.definition.deregister_critical_service_after;
-        self.critical_since.filter(|_| after.0 > 0 && !self.check.service_id.is_empty())?.checked_add(after.to_std())
-    }
-}
-
 pub(super) struct Board {
     began: Instant,
     checkers: Checkers,
@@ -101,6 +79,8 @@ pub(super) struct Board {
     staffed_since: Option<Instant>,
     entries: BTreeMap<Key, Entry>,
     wakes: BTreeSet<(Instant, Key)>,
+    /// The checks that have too few agents, or whose agents cannot find out.
+    wanting: BTreeSet<Key>,
     /// The check and the agent of each run.
     jobs: BTreeMap<u64, (Key, String)>,
     next_job: u64,
@@ -118,6 +98,7 @@ impl Board {
             staffed_since: None,
             entries: BTreeMap::new(),
             wakes: BTreeSet::new(),
+            wanting: BTreeSet::new(),
             jobs: BTreeMap::new(),
             next_job: u64::from(first_job) << 30,
             writing: BTreeSet::new(),
@@ -144,12 +125,11 @@ impl Board {
 
     /// Whether a check should have an agent, and has none.
     pub(super) fn is_unattended(&self, check: &HealthCheck, is_runnable: bool, state: &State, now: Instant) -> bool {
-        let is_refused =
-            round::is_refusal(check) || self.entries.get(&key_of(check)).is_some_and(|own| own.awaits_agent);
+        let is_unknown = round::is_unknown(check) || self.entries.get(&key_of(check)).is_some_and(Entry::is_unknown);
         let is_expected = self.staffed_since.is_some() || round::is_result(check);
         is_expected
             && now >= self.began + GATHERING
-            && (!is_runnable || is_refused || !self.checkers.may_run(check, state))
+            && (!is_runnable || is_unknown || !self.checkers.may_run(check, state))
     }
 
     /// Takes the list of all checks. It may be a little older than the state.
@@ -180,22 +160,9 @@ impl Board {
             }
             _ => now,
         };
-        let (pinned, written) = (old.and_then(|old| old.pinned.clone()), old.is_none().then_some(now));
-        let critical_since = (check.status == CRITICAL).then_some(now);
+        let entry = Entry::new(check, method, old, now);
+
         self.remove(key);
-        let round = Round::default();
-        let entry = Entry {
-            check,
-            method,
-            wake: None,
-            since: now,
-            critical_since,
-            written,
-            pinned,
-            round,
-            job: None,
-            awaits_agent: false,
-        };
         self.entries.insert(key.clone(), entry);
         self.set_wake(key, Some(wake));
         false
@@ -203,7 +170,8 @@ impl Board {
 
     fn remove(&mut self, key: &Key) {
         self.set_wake(key, None);
-        if let Some(job) = self.entries.remove(key).and_then(|entry| entry.job) {
+        self.wanting.remove(key);
+        for job in self.entries.remove(key).into_iter().flat_map(|entry| entry.jobs) {
             self.jobs.remove(&job);
         }
     }
@@ -218,7 +186,9 @@ impl Board {
 
     /// Does what is due, and returns the writes to start.
     pub(super) fn tick(&mut self, state: &State, now: Instant) -> Vec<Write> {
-        self.drop_silent_checkers(now);
+        let gone = self.checkers.remove_silent(now);
+        self.withdraw_jobs_of(&gone, state, now);
+
         while let Some((_, key)) = self.wakes.first().filter(|(at, _)| *at <= now).cloned() {
             self.set_wake(&key, None);
             if self.writing.contains(&key) {
@@ -231,39 +201,45 @@ impl Board {
         self.writes.drain(..room.min(self.writes.len())).collect()
     }
 
-    fn drop_silent_checkers(&mut self, now: Instant) {
-        let gone = self.checkers.remove_silent(now);
+    fn withdraw_jobs_of(&mut self, gone: &[String], state: &State, now: Instant) {
         if gone.is_empty() {
             return;
         }
         if self.checkers.count() == 0 {
             // The leader itself may have been frozen, so no timer may count that time.
             (self.began, self.staffed_since) = (now, None);
-            (self.entries, self.wakes, self.jobs) = Default::default();
+            (self.entries, self.wakes, self.wanting, self.jobs) = Default::default();
             for Write { key, .. } in self.writes.drain(..) {
                 self.writing.remove(&key);
             }
         }
         let lost: Vec<_> = self.jobs.extract_if(.., |_, (_, agent)| gone.contains(agent)).collect();
-        for (_, (key, _)) in lost {
-            self.set_wake(&key, Some(now));
+        for (job, (key, _)) in lost {
+            let Some(entry) = self.entries.get_mut(&key).filter(|entry| entry.jobs.contains(&job)) else { continue };
+            entry.jobs.retain(|own| *own != job);
+            self.advance(&key, state, now);
         }
     }
 
     fn wake(&mut self, key: &Key, state: &State, now: Instant) {
         let Some(entry) = self.entries.get_mut(key) else { return };
-        match (entry.method, entry.job.take()) {
-            (Method::Ttl(ttl), _) => return self.watch_ttl(key, ttl, state, now),
-            (Method::EndedPing, _) if round::is_result(&entry.check) && self.checkers.may_run(&entry.check, state) => {
+        match entry.method {
+            Method::Ttl(ttl) => return self.watch_ttl(key, ttl, state, now),
+            Method::EndedPing if round::is_result(&entry.check) && self.checkers.may_run(&entry.check, state) => {
                 let check = CheckOp { verb: Verb::DeleteCas, check: HealthCheck::clone(&entry.check) };
                 return self.queue(key, vec![Op { check: Some(check), ..Op::default() }]);
             }
             // The node may ask for pings again.
-            (Method::EndedPing, _) => return self.set_wake(key, Some(now + RETRY)),
-            (Method::Unsupported, _) => return,
-            // If the job is gone, so is its agent.
-            (_, Some(job)) => self.jobs.remove(&job).into_iter().for_each(|(_, agent)| entry.round.add(&agent, None)),
-            (_, None) => (entry.since, entry.round) = (now, Round::default()),
+            Method::EndedPing => return self.set_wake(key, Some(now + RETRY)),
+            Method::Unsupported => return,
+            Method::Connect(_) | Method::Ping(_) => {}
+        }
+
+        if entry.jobs.is_empty() {
+            entry.since = entry.since.clamp(now, now + LEAD);
+        }
+        for (_, late) in entry.jobs.drain(..).filter_map(|job| self.jobs.remove(&job)) {
+            entry.round.add(&late, None);
         }
         self.advance(key, state, now);
     }
@@ -272,8 +248,11 @@ impl Board {
         let Some(entry) = self.entries.get_mut(key) else { return };
         if !self.checkers.may_run(&entry.check, state) {
             (entry.since, entry.critical_since) = (now, entry.critical_since.and(Some(now)));
+            self.wanting.insert(key.clone());
             return self.set_wake(key, Some(now + RETRY));
         }
+        self.wanting.remove(key);
+
         let is_critical = entry.check.status == CRITICAL;
         match if is_critical { entry.end() } else { entry.since.checked_add(ttl) } {
             Some(due) if due <= now => {
@@ -286,57 +265,51 @@ impl Board {
         }
     }
 
-    /// Ends the round of a check, or gives it to the next agent.
+    /// Ends the round of a check, or gives it to further agents.
     fn advance(&mut self, key: &Key, state: &State, now: Instant) {
         let Some(entry) = self.entries.get_mut(key) else { return };
         let mut ranking = self.checkers.ranking(key, &entry.check, state);
         let first = ranking.iter().position(|name| Some(name) == entry.pinned.as_ref()).unwrap_or(0);
         ranking.rotate_left(first);
-        let is_due = entry.end().is_some_and(|end| end <= now);
-        let is_settled = entry.check.status == CRITICAL && round::is_result(&entry.check) && !is_due;
-        let mut verdict = entry.round.verdict(if is_settled { 1 } else { 2 });
-        if verdict.is_none() {
-            if let Some(agent) = ranking.iter().find(|name| !entry.round.has_asked(name)) {
-                self.next_job += 1;
-                entry.job = Some(self.next_job);
-                self.jobs.insert(self.next_job, (key.clone(), agent.clone()));
-                self.checkers.get(agent).into_iter().for_each(|checker| checker.queue.push_back(self.next_job));
-                return;
-            }
-            let may_decide = entry.check.status == CRITICAL || now >= self.began + GATHERING;
-            verdict = entry.round.last_word().filter(|_| may_decide);
-        }
-        // The only agent with the right network may be restarting.
-        let is_away = round::agent_of(&entry.check).is_some_and(|agent| !ranking.iter().any(|name| name == agent));
-        entry.awaits_agent = verdict.take_if(|verdict| is_away && verdict.agent.is_none()).is_some();
+
         let (Method::Connect(interval) | Method::Ping(interval)) = entry.method else { return };
-        let next = if verdict.is_some() { entry.since.checked_add(interval) } else { Some(now + RETRY) };
-        if let Some(verdict) = verdict {
-            self.conclude(key, verdict, &ranking, is_due, now);
+        let (next, action) = match entry.step(&ranking, now < self.began + GATHERING, now) {
+            Step::Wait => return,
+            Step::Ask(agents) => return self.assign(key, agents, now),
+            Step::Retry => (now + RETRY, None),
+            Step::End(action) => (entry.since + interval, action),
+        };
+
+        entry.since = next;
+        entry.round = Round::default();
+        for job in entry.jobs.drain(..) {
+            self.jobs.remove(&job);
         }
-        self.set_wake(key, next);
+        if entry.is_unknown() || ranking.len() < 2 {
+            self.wanting.insert(key.clone());
+        } else {
+            self.wanting.remove(key);
+        }
+
+        let ops = action.map(|action| match action {
+            Action::Update(verdict) => update(&entry.check, verdict.status.as_str(), &verdict.output),
+            Action::RemoveService => removal(&entry.check),
+        });
+        ops.into_iter().for_each(|ops| self.queue(key, ops));
+        self.set_wake(key, Some(next - LEAD));
     }
 
-    fn conclude(&mut self, key: &Key, verdict: Verdict, ranking: &[String], is_due: bool, now: Instant) {
+    fn assign(&mut self, key: &Key, agents: Vec<String>, now: Instant) {
         let Some(entry) = self.entries.get_mut(key) else { return };
-        let at = ranking.iter().position(|name| Some(name) == verdict.agent.as_ref());
-        match at {
-            // The next agent may have a better network.
-            Some(at) if verdict.status == CRITICAL => entry.pinned = ranking.iter().cycle().nth(at + 1).cloned(),
-            Some(1..) => entry.pinned.clone_from(&verdict.agent),
-            _ => {}
+        for agent in agents {
+            self.next_job += 1;
+            entry.jobs.push(self.next_job);
+            self.checkers.get(&agent).into_iter().for_each(|checker| checker.queue.push_back(self.next_job));
+            self.jobs.insert(self.next_job, (key.clone(), agent));
         }
-        // A service is removed only for the time in which it has really failed.
-        if verdict.agent.is_none() || round::is_refusal(&entry.check) {
-            entry.critical_since = entry.critical_since.and(Some(now));
-        } else if is_due && verdict.status == CRITICAL {
-            let ops = removal(&entry.check);
-            return self.queue(key, ops);
-        }
-        if verdict.is_news(&entry.check, entry.written.is_none_or(|written| now >= written + TEXT_INTERVAL)) {
-            let ops = update(&entry.check, verdict.status, &verdict.output);
-            self.queue(key, ops);
-        }
+
+        // An agent that fetches nothing must not keep the check.
+        self.set_wake(key, Some(now + FETCH_WAIT));
     }
 
     fn queue(&mut self, key: &Key, ops: Vec<Op>) {
@@ -369,20 +342,26 @@ impl Board {
         now: Instant,
     ) -> Option<Vec<Job>> {
         let FetchChecks { node: agent, room, reports } = request;
-        self.drop_silent_checkers(now);
-        if !self.checkers.admit(&agent, may, now) {
+        let gone = self.checkers.remove_silent(now);
+        self.withdraw_jobs_of(&gone, state, now);
+
+        if !self.has_place_for(&agent, &**may, state, now) {
+            let gone = self.checkers.remove(&agent);
+            self.withdraw_jobs_of(gone.as_slice(), state, now);
             return None;
         }
+        self.checkers.admit(&agent, may, now);
         self.staffed_since.get_or_insert(now);
-        for Report { id, result, output } in reports {
+
+        for report in reports {
+            let id = report.id;
             let Some((key, _)) = self.jobs.get(&id).filter(|(_, own)| *own == agent).cloned() else { continue };
             if self.refresh(&key, state, now)
                 && let Some(entry) = self.entries.get_mut(&key)
             {
                 self.jobs.remove(&id);
-                entry.job = None;
-                entry.round.add(&agent, Some((result, output)));
-                self.set_wake(&key, None);
+                entry.jobs.retain(|job| *job != id);
+                entry.round.add(&agent, Some(report));
                 self.advance(&key, state, now);
             }
         }
@@ -401,6 +380,24 @@ impl Board {
         Some(jobs)
     }
 
+    fn has_place_for(&self, agent: &str, may: &dyn Authorizer, state: &State, now: Instant) -> bool {
+        let may_run = |entry: &Entry| may_change(may, &entry.check, state);
+        match self.checkers.condition(agent, now) {
+            Condition::None => true,
+            Condition::FreePlace => false,
+            Condition::Wanted => {
+                // Each call looks at another part.
+                let stride = self.wanting.len().div_ceil(OFFERED_MAX).max(1);
+                let first = hash(&(now - self.began)) as usize % stride;
+                self.wanting.iter().skip(first).step_by(stride).filter_map(|key| self.entries.get(key)).any(may_run)
+            }
+            Condition::StillNeeded => self.entries.values().filter(|entry| may_run(entry)).any(|entry| {
+                round::agent_of(&entry.check) == Some(agent)
+                    || self.checkers.permitted(&entry.check, state).nth(2).is_none()
+            }),
+        }
+    }
+
     fn hand_out(&mut self, id: u64, state: &State, now: Instant) -> Option<Job> {
         let key = self.jobs.get(&id)?.0.clone();
         let entry = self.entries.get(&key)?;
@@ -411,8 +408,11 @@ impl Board {
             _ if definition.timeout.0 > 0 => (None, definition.timeout.to_std().min(TIMEOUT_MAX)),
             _ => (None, TIMEOUT_DEFAULT),
         };
-        self.set_wake(&key, Some(now + timeout + REPORT_WAIT));
-        Some(Job { id, ping, definition, timeout: timeout.into() })
+        let delay = entry.since.saturating_duration_since(now);
+        let job = Job { id, ping, definition, timeout: timeout.into(), delay: delay.into(), has_hung: entry.has_hung };
+
+        self.set_wake(&key, Some(now + delay + timeout + REPORT_WAIT));
+        Some(job)
     }
 
     /// Renews the TTL of a stored check.
@@ -426,6 +426,7 @@ impl Board {
     ) -> Beat {
         let key = key_of(check);
         if now >= self.began + GATHERING && !self.checkers.may_run(check, state) {
+            self.wanting.extend(self.entries.contains_key(&key).then_some(key));
             return Beat::Unattended;
         }
         // Without an entry, the timer starts later.

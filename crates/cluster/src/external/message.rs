@@ -28,6 +28,10 @@ pub struct Job {
     pub ping: Option<String>,
     pub definition: Definition,
     pub timeout: GoDuration,
+    /// The time until the run is due.
+    pub delay: GoDuration,
+    /// Whether the last runs have hung.
+    pub has_hung: bool,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -37,6 +41,7 @@ pub struct Report {
     pub id: u64,
     pub result: RunResult,
     pub output: String,
+    pub has_hung: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,7 +50,11 @@ pub enum RunResult {
     Passing,
     Warning,
     Critical,
-    /// This agent may not run the check, so the result says nothing about the service.
+    /// The target's name may be gone, or in a zone that this agent does not see.
+    NoSuchName,
+    /// This agent has no name server, no route or no open file for the run.
+    Unknown,
+    /// This agent may not run the check. Older leaders read the two results above as this one.
     #[default]
     #[serde(other)]
     Refused,

@@ -1,21 +1,22 @@
 //! Runs the checks of nodes without an agent. The leader keeps the schedule, and the agents that have opted in fetch
 //! single runs from it.
 //!
-//! `board` has the rules, `checkers` chooses the agents, and `round` decides what their results mean.
+//! `board` has the schedule, `checkers` chooses the agents, `round` collects their results, and `entry` decides what follows.
 //!
-//! Invariants: while no agent has opted in, nothing is read or written. While consul-esm is alive, only TTLs are watched.
+//! Invariants: while no agent has opted in, nothing is read or written. While consul-esm is alive, the checks that it knows are left to it.
 //!
 //! Not here: which checks these are (`state::health::external`), and running one (`agent`).
 
 mod board;
 mod checkers;
+mod entry;
 mod message;
 mod round;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use acl::{AllowAll, Authorizer, Need, Resource};
@@ -54,6 +55,8 @@ pub(crate) struct External {
     board: Mutex<Option<(u32, Board)>>,
     /// Notified by each call of an agent.
     called: Notify,
+    /// The name of consul-esm's service.
+    esm_service: OnceLock<String>,
 }
 
 impl External {
@@ -69,15 +72,34 @@ fn measure(agents: usize, checks: usize) {
     metrics::gauge!("curule.external_checks.checks").set(checks as f64);
 }
 
+/// consul-esm runs no TTL, UDP and H2PING checks.
+fn is_for_esm(check: &HealthCheck, method: Method) -> bool {
+    let targets = [&check.definition.http, &check.definition.tcp, &check.definition.grpc];
+    match method {
+        Method::Ttl(_) => false,
+        Method::Connect(_) => targets.iter().any(|target| !target.is_empty()),
+        Method::Ping(_) | Method::EndedPing | Method::Unsupported => true,
+    }
+}
+
 /// The checks for the board, and whether consul-esm has the others.
-fn list(state: &State) -> (BTreeMap<Key, Arc<HealthCheck>>, bool) {
+fn list(state: &State, esm: &str) -> (BTreeMap<Key, Arc<HealthCheck>>, bool) {
     let mut all: Vec<_> = external::all(state).collect();
-    let has_esm = !all.is_empty() && external::has_esm(state);
-    all.retain(|(_, method)| !has_esm || matches!(method, Method::Ttl(_)));
+    let has_esm = !all.is_empty() && external::has_esm(state, esm);
+    all.retain(|(check, method)| !has_esm || !is_for_esm(check, *method));
     (all.into_iter().map(|(check, _)| (key_of(&check), check)).collect(), has_esm)
 }
 
 impl LocalServer {
+    /// Names the service of consul-esm. Call it once.
+    pub fn yield_checks_to(&self, service: &str) {
+        self.parts.external.esm_service.get_or_init(|| service.to_owned());
+    }
+
+    fn esm_service(&self) -> String {
+        self.parts.external.esm_service.get().cloned().unwrap_or_default()
+    }
+
     /// The state is taken under the lock, so it has every write that the board knows to have ended.
     fn with_board<T>(&self, work: impl FnOnce(&mut Board, &State, Instant) -> T) -> Result<(u32, T), Error> {
         let mut board = self.parts.external.board.lock();
@@ -132,7 +154,8 @@ impl LocalServer {
             }
             let (state, began) = (self.state(), Instant::now());
             let changes = self.watch(&topics, &state);
-            if let Ok((listed, has_esm)) = tokio::task::spawn_blocking(move || list(&state)).await {
+            let esm = self.esm_service();
+            if let Ok((listed, has_esm)) = tokio::task::spawn_blocking(move || list(&state, &esm)).await {
                 let _ = self.with_board(|board, state, now| board.follow(listed, state, now));
                 match (std::mem::replace(&mut had_esm, has_esm), has_esm) {
                     (false, true) => tracing::info!(target: "agent.external", "consul-esm runs the checks"),
@@ -168,7 +191,11 @@ impl LocalServer {
     /// The checks that no agent runs, although some should.
     pub(crate) async fn unattended_checks(&self, may: &dyn Authorizer) -> UnattendedChecks {
         let state = self.state();
-        let listed = tokio::task::spawn_blocking(move || expected(&state)).await.unwrap_or_default();
+        let esm = self.esm_service();
+        let has_agents = self.with_board(|board, _, _| board.checkers()).is_ok_and(|(_, agents)| agents > 0);
+        let left_to = (has_agents && external::has_esm(&state, &esm)).then(|| esm.clone());
+
+        let listed = tokio::task::spawn_blocking(move || expected(&state, &esm)).await.unwrap_or_default();
         let find = |board: &mut Board, state: &State, now| {
             let found =
                 listed.iter().filter(|(check, is_runnable)| board.is_unattended(check, *is_runnable, state, now));
@@ -180,18 +207,18 @@ impl LocalServer {
                 && (check.service_id.is_empty() || may.allows(Need::read(Resource::Service(&check.service_name))))
         };
         let example = found.iter().find(is_visible).map(|check| format!("{:?} on {:?}", check.check_id, check.node));
-        UnattendedChecks { count: found.len(), example }
+        UnattendedChecks { count: found.len(), example, left_to }
     }
 }
 
 /// The checks that users expect the cluster to run, and whether it can.
-fn expected(state: &State) -> Vec<(Arc<HealthCheck>, bool)> {
+fn expected(state: &State, esm: &str) -> Vec<(Arc<HealthCheck>, bool)> {
     let all: Vec<_> = external::all(state).collect();
-    let has_esm = !all.is_empty() && external::has_esm(state);
+    let has_esm = !all.is_empty() && external::has_esm(state, esm);
     let judge = |(check, method): (Arc<HealthCheck>, Method)| match method {
         Method::EndedPing => None,
         Method::Unsupported => Some((check, false)),
-        Method::Connect(_) | Method::Ping(_) if has_esm => {
+        _ if has_esm && is_for_esm(&check, method) => {
             // Only its newer releases run gRPC checks. They then replace the output.
             let is_left = !check.definition.grpc.is_empty() && (check.output.is_empty() || round::is_result(&check));
             is_left.then_some((check, false))

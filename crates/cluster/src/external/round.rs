@@ -1,80 +1,121 @@
 //! The runs of one check until it has a result, and whether that result is written.
 //!
-//! Invariants: a failure changes the status only if a second agent has seen it, or if no other agent may run the check.
-//! The last line of the output names the agents.
+//! Invariants: an agent that could not look at the target is no witness of a failure. The last line of the output names
+//! the witnesses.
 
-use state::health::{CRITICAL, HealthCheck, PASSING, WARNING};
+use local::check::Status;
+use state::health::HealthCheck;
 
-use super::RunResult;
+use super::{Report, RunResult};
 
 /// What stands between the output of a run and the name of its agent.
 const SIGNATURE: &str = "\n\nChecked by ";
 const CONFIRMATION: &str = ", confirmed by ";
 const REFUSAL: &str = "No agent may run this check; see external_checks.allowed_cidrs. ";
+const UNKNOWN: &str = "No agent could find out whether the target is healthy. ";
 
 #[derive(Debug, Default)]
 pub(super) struct Round {
     /// The agents that have answered or were too late, with their result.
     runs: Vec<(String, Option<RunResult>)>,
-    /// That of the most telling run.
-    output: String,
+    /// The first report of each result.
+    reports: Vec<Report>,
+    has_asked_all: bool,
 }
 
 /// The result of a round.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Verdict {
-    pub status: &'static str,
+    pub status: Status,
     pub output: String,
-    /// The agent whose result counts. `None` if all have refused.
+    /// The agent whose result counts. `None` if none could find out.
     pub agent: Option<String>,
 }
 
 impl Round {
     /// `None` if the agent has not reported in time.
-    pub(super) fn add(&mut self, agent: &str, result: Option<(RunResult, String)>) {
-        let has_failure = self.with(RunResult::Critical).next().is_some();
-        self.runs.push((agent.to_owned(), result.as_ref().map(|(result, _)| *result)));
-        match result {
-            Some((RunResult::Passing | RunResult::Warning, output)) => self.output = output,
-            Some((_, output)) if !has_failure => self.output = output,
-            _ => {}
-        }
+    pub(super) fn add(&mut self, agent: &str, report: Option<Report>) {
+        self.runs.push((agent.to_owned(), report.as_ref().map(|report| report.result)));
+        let first = report.filter(|report| self.first(report.result).is_none());
+        self.reports.extend(first);
     }
 
-    pub(super) fn has_asked(&self, agent: &str) -> bool {
-        self.runs.iter().any(|(asked, _)| asked == agent)
+    /// One agent runs a check, and a second one confirms a failure. If that settles nothing, all others run it at once.
+    pub(super) fn next_agents(&mut self, ranking: &[String], needs_all: bool) -> Vec<String> {
+        let count = match &self.runs[..] {
+            _ if self.has_asked_all => return Vec::new(),
+            [] => 1,
+            [(_, Some(RunResult::Critical))] if !needs_all => 1,
+            _ => usize::MAX,
+        };
+        self.has_asked_all = count > 1;
+
+        let unasked = ranking.iter().filter(|agent| self.runs.iter().all(|(asked, _)| asked != *agent));
+        unasked.take(count).cloned().collect()
     }
 
-    fn with(&self, wanted: RunResult) -> impl Iterator<Item = &String> {
-        self.runs.iter().filter(move |(_, result)| *result == Some(wanted)).map(|(agent, _)| agent)
+    /// Whether no agent was too late.
+    pub(super) fn is_complete(&self) -> bool {
+        self.runs.iter().all(|(_, result)| result.is_some())
+    }
+
+    pub(super) fn has_report_of(&self, agent: &str) -> bool {
+        self.runs.iter().any(|(asked, result)| asked == agent && result.is_some())
+    }
+
+    pub(super) fn has_failure_of(&self, agent: &str) -> bool {
+        self.with(RunResult::Critical).chain(self.with(RunResult::NoSuchName)).any(|witness| witness == agent)
+    }
+
+    /// Whether the most telling run has hung. An agent drops a run that hangs while it is short of files.
+    pub(super) fn has_hung(&self) -> bool {
+        let order = [RunResult::Passing, RunResult::Warning, RunResult::Critical, RunResult::Unknown];
+        order.into_iter().find_map(|result| self.first(result)).map_or(!self.is_complete(), |report| report.has_hung)
+    }
+
+    fn with(&self, wanted: RunResult) -> impl Iterator<Item = &str> {
+        self.runs.iter().filter(move |(_, result)| *result == Some(wanted)).map(|(agent, _)| agent.as_str())
+    }
+
+    fn first(&self, result: RunResult) -> Option<&Report> {
+        self.reports.iter().find(|report| report.result == result)
+    }
+
+    fn signed(&self, status: Status, result: RunResult, agents: &[&str]) -> Option<Verdict> {
+        let output = format!("{}{SIGNATURE}{}", self.first(result)?.output, agents.join(CONFIRMATION));
+        Some(Verdict { status, output, agent: Some((*agents.first()?).to_owned()) })
     }
 
     /// The result, if no further run is needed. A failure needs this many agents.
     pub(super) fn verdict(&self, witnesses: usize) -> Option<Verdict> {
-        let verdict = |status, agent: &String, more: &str| {
-            Some(Verdict {
-                status,
-                output: format!("{}{SIGNATURE}{agent}{more}", self.output),
-                agent: Some(agent.clone()),
-            })
+        let (status, result) = match self.runs.last()?.1 {
+            Some(RunResult::Passing) => (Status::Passing, RunResult::Passing),
+            Some(RunResult::Warning) => (Status::Warning, RunResult::Warning),
+            _ if self.with(RunResult::Critical).count() >= witnesses => (Status::Critical, RunResult::Critical),
+            _ => return None,
         };
-        let failures: Vec<_> = self.with(RunResult::Critical).collect();
-        match (self.runs.last()?, &failures[..]) {
-            ((agent, Some(RunResult::Passing)), _) => verdict(PASSING, agent, ""),
-            ((agent, Some(RunResult::Warning)), _) => verdict(WARNING, agent, ""),
-            (_, [first, second, ..]) => verdict(CRITICAL, first, &format!("{CONFIRMATION}{second}")),
-            (_, [only]) if witnesses == 1 => verdict(CRITICAL, only, ""),
-            _ => None,
-        }
+        self.signed(status, result, &self.with(result).take(2).collect::<Vec<_>>())
     }
 
-    /// The result when no agent is left to ask. There is none if one that was too late might have disagreed.
-    pub(super) fn last_word(&self) -> Option<Verdict> {
-        if self.runs.is_empty() || self.runs.iter().any(|(_, result)| result.is_none()) {
-            return None;
-        }
+    /// The result when no agent is left to ask. There is none without a report.
+    pub(super) fn last_word(&self, stored: &HealthCheck) -> Option<Verdict> {
+        let unknown = |result, words: &str| {
+            let output = [words, &self.first(result)?.output].concat();
+            Some(Verdict { status: Status::Critical, output, agent: None })
+        };
+
         self.verdict(1)
-            .or_else(|| Some(Verdict { status: CRITICAL, output: [REFUSAL, &self.output].concat(), agent: None }))
+            .or_else(|| self.lost_name(stored))
+            .or_else(|| unknown(RunResult::Unknown, UNKNOWN))
+            .or_else(|| unknown(RunResult::Refused, REFUSAL))
+            .or_else(|| unknown(RunResult::NoSuchName, UNKNOWN))
+    }
+
+    /// A missing name is a failure if the agent of the stored result says so. For a new check, all agents must.
+    fn lost_name(&self, stored: &HealthCheck) -> Option<Verdict> {
+        let is_unanimous = !is_result(stored) && self.with(RunResult::NoSuchName).count() == self.runs.len();
+        let witness = self.with(RunResult::NoSuchName).find(|agent| is_unanimous || agent_of(stored) == Some(agent))?;
+        self.signed(Status::Critical, RunResult::NoSuchName, &[witness])
     }
 }
 
@@ -83,8 +124,8 @@ impl Verdict {
     pub(super) fn is_news(&self, stored: &HealthCheck, takes_text: bool) -> bool {
         let ((new, by), (old, stored_by)) = (parts(&self.output), parts(&stored.output));
         // A check that keeps failing goes from agent to agent.
-        let has_moved = by.is_some() != stored_by.is_some() || (self.status != CRITICAL && by != stored_by);
-        self.status != stored.status || has_moved || (new != old && (takes_text || !is_result(stored)))
+        let has_moved = by.is_some() != stored_by.is_some() || (self.status != Status::Critical && by != stored_by);
+        self.status.as_str() != stored.status || has_moved || (new != old && (takes_text || !is_result(stored)))
     }
 }
 
@@ -99,9 +140,10 @@ pub(super) fn agent_of(check: &HealthCheck) -> Option<&str> {
 
 /// Whether the cluster has written the output of this check.
 pub(super) fn is_result(check: &HealthCheck) -> bool {
-    check.output.contains(SIGNATURE) || is_refusal(check)
+    check.output.contains(SIGNATURE) || is_unknown(check)
 }
 
-pub(super) fn is_refusal(check: &HealthCheck) -> bool {
-    check.output.starts_with(REFUSAL)
+/// Whether the output says that no agent could find out.
+pub(super) fn is_unknown(check: &HealthCheck) -> bool {
+    check.output.starts_with(REFUSAL) || check.output.starts_with(UNKNOWN)
 }

@@ -11,7 +11,7 @@ use state::txn::TxnRequest;
 use state::{Command, Index, Outcome, State};
 use tokio::time::Instant;
 
-use super::RunResult::{self, Critical, Passing, Refused};
+use super::RunResult::{self, Critical, NoSuchName, Passing, Refused, Unknown};
 use super::board::{Beat, Board, Write};
 use super::{FetchChecks, Report, list};
 
@@ -26,7 +26,7 @@ struct World {
     state: State,
     board: Board,
     now: Instant,
-    agents: BTreeMap<&'static str, Checker>,
+    agents: BTreeMap<String, Checker>,
     writes: usize,
     /// When each address was last checked.
     runs: BTreeMap<String, Instant>,
@@ -35,9 +35,9 @@ struct World {
 }
 
 impl World {
-    fn new(agents: &[&'static str]) -> Self {
+    fn new(agents: &[&str]) -> Self {
         let checker = || Checker { may: Arc::new(AllowAll), finds: Some(Passing), reports: Vec::new() };
-        let (now, agents) = (Instant::now(), agents.iter().map(|name| (*name, checker())).collect());
+        let (now, agents) = (Instant::now(), agents.iter().map(|name| ((*name).to_owned(), checker())).collect());
         let (state, board, runs) = (State::default(), Board::new(now, 1), BTreeMap::new());
         World { state, board, now, agents, writes: 0, runs, has_failed: false }
     }
@@ -75,7 +75,11 @@ impl World {
     }
 
     fn count(&self, status: &str, in_output: &str) -> usize {
-        list(&self.state).0.values().filter(|check| check.status == status && check.output.contains(in_output)).count()
+        list(&self.state, "consul-esm")
+            .0
+            .values()
+            .filter(|check| check.status == status && check.output.contains(in_output))
+            .count()
     }
 
     fn store(&mut self, Write { key, ops }: Write) {
@@ -99,18 +103,19 @@ impl World {
             self.now += Duration::from_millis(100);
             for (name, agent) in &mut self.agents {
                 let request =
-                    FetchChecks { node: (*name).into(), room: 100, reports: std::mem::take(&mut agent.reports) };
-                for job in self.board.exchange(request, &agent.may, &self.state, self.now).unwrap() {
-                    self.runs.insert(job.definition.tcp, self.now);
+                    FetchChecks { node: name.clone(), room: 100, reports: std::mem::take(&mut agent.reports) };
+                for job in self.board.exchange(request, &agent.may, &self.state, self.now).unwrap_or_default() {
+                    self.runs.insert(job.definition.tcp, self.now + job.delay.to_std());
                     agent.reports.extend(agent.finds.map(|result| Report {
                         id: job.id,
                         result,
                         output: format!("run {}", job.id),
+                        has_hung: false,
                     }));
                 }
             }
             if self.board.is_ready(self.now) {
-                self.board.follow(list(&self.state).0, &self.state, self.now);
+                self.board.follow(list(&self.state, "consul-esm").0, &self.state, self.now);
             }
             self.board.tick(&self.state, self.now).into_iter().for_each(|write| self.store(write));
         }
@@ -147,7 +152,7 @@ fn only_the_checks_of_a_dead_agent_move() {
 
 #[test]
 fn one_broken_network_hides_nothing_and_keeps_nothing_hidden() {
-    for fault in [Some(Critical), Some(Refused), None] {
+    for fault in [Some(Critical), Some(Refused), Some(Unknown), Some(NoSuchName), None] {
         let mut world = World::new(&["a", "b"]).with_checks(20, PASSING, "1s");
         world.set(&["a"], fault);
         world.run(40);
@@ -170,7 +175,7 @@ fn a_check_keeps_its_status_while_the_only_agent_with_its_network_is_away() {
     let away = world.agents.remove("a").unwrap();
     assert_eq!(world.run(30), 0);
     assert!(world.board.is_unattended(world.check("0").unwrap(), true, &world.state, world.now));
-    world.agents.insert("a", Checker { finds: Some(Refused), ..away });
+    world.agents.insert("a".to_owned(), Checker { finds: Some(Refused), ..away });
     assert_eq!([world.run(5), world.count(CRITICAL, "No agent may run")], [1, 1]);
 }
 
@@ -194,7 +199,7 @@ fn an_agent_decides_alone_only_if_no_other_has_found_the_leader() {
 
 #[test]
 fn a_service_is_removed_after_it_has_failed_for_long_enough() {
-    for (finds, stays) in [(Critical, false), (Refused, true)] {
+    for (finds, stays) in [(Critical, false), (NoSuchName, false), (Refused, true), (Unknown, true)] {
         let mut world = World::new(&["a", "b"]).with_checks(1, PASSING, "25s");
         world.set(&["a", "b"], Some(finds));
         world.run(20);
@@ -212,7 +217,7 @@ fn a_result_does_not_count_for_a_check_that_has_changed_meanwhile() {
     world.set(&["a"], None);
     world.run(4);
     world.register("0", CRITICAL, &json!({"TCP": "other"}));
-    let report = Report { id: (1 << 30) + 1, result: Passing, output: String::new() };
+    let report = Report { id: (1 << 30) + 1, result: Passing, ..Report::default() };
     world.agents.get_mut("a").unwrap().reports.push(report);
     assert_eq!((world.run(1), world.runs.len()), (0, 2));
 }
@@ -254,5 +259,119 @@ fn consul_esm_keeps_its_checks_while_it_is_alive() {
     assert_eq!(world.run(1), 1);
     let without_check = json!({"Node": "Far", "CheckID": "consul-esm"});
     world.apply(Command::Deregister(serde_json::from_value(without_check).unwrap()));
-    assert!(!list(&world.state).1);
+    assert!(!list(&world.state, "consul-esm").1);
+}
+
+#[test]
+fn only_the_exact_name_of_consul_esm_counts() {
+    let mut world = World::new(&["a"]).with_checks(1, CRITICAL, "0s");
+    let request = json!({
+        "Node": "n", "Address": "a",
+        "Service": {"ID": "esm", "Service": "Consul-ESM", "Meta": {"external-source": "consul-esm"}},
+        "Checks": [{"Node": "n", "CheckID": "c", "ServiceID": "esm", "Status": PASSING}],
+    });
+    world.apply(Command::Register(serde_json::from_value(request).unwrap()));
+
+    assert_eq!(["consul-esm", "Consul-ESM", ""].map(|name| list(&world.state, name).1), [false, true, false]);
+}
+
+#[test]
+fn agents_that_cannot_find_out_are_no_witnesses() {
+    for blindness in [Unknown, NoSuchName] {
+        let mut world = World::new(&["a", "b", "c", "d"]).with_checks(20, PASSING, "1s");
+        world.run(15);
+        world.set(&["a", "b", "c"], Some(blindness));
+        world.run(30);
+        assert_eq!((world.count(PASSING, "by d"), world.has_failed), (20, false));
+
+        let away = world.agents.remove("d").unwrap();
+        assert_eq!(world.run(50), 0);
+        assert_eq!([world.run(100), world.count(CRITICAL, "No agent could find out")], [20, 20]);
+
+        world.agents.insert("d".to_owned(), away);
+        assert_eq!([world.run(11), world.count(PASSING, "by d")], [20, 20]);
+    }
+}
+
+#[test]
+fn all_agents_are_asked_before_a_removal() {
+    for last in [Some(Passing), None] {
+        let mut world = World::new(&["a", "b", "c", "d", "e"]).with_checks(20, PASSING, "1s");
+        world.set(&["a", "b", "c", "d"], Some(Critical));
+        world.set(&["e"], last);
+        world.run(90);
+
+        assert_eq!(world.count(if last.is_some() { PASSING } else { CRITICAL }, ""), 20);
+    }
+}
+
+#[test]
+fn a_removal_waits_for_the_agent_that_has_reached_the_target() {
+    let mut world = World::new(&["a", "b"]).with_checks(1, PASSING, "1s");
+    world.set(&["b"], Some(Critical));
+    world.run(15);
+    world.agents.remove("a");
+
+    world.run(60);
+    assert_eq!(world.count(CRITICAL, "by b"), 1);
+    world.run(30);
+    assert_eq!(world.check("0"), None);
+}
+
+#[test]
+fn an_agent_that_never_reports_hides_no_failure() {
+    let mut world = World::new(&["a", "b"]).with_checks(10, PASSING, "0s");
+    world.set(&["a"], None);
+    world.set(&["b"], Some(Critical));
+
+    assert_eq!([world.run(15), world.run(30), world.count(CRITICAL, "by b")], [0, 10, 10]);
+}
+
+#[test]
+fn useless_agents_do_not_keep_out_one_that_can_run_a_check() {
+    let names: Vec<_> = (0..40).map(|number| number.to_string()).chain(["able".to_owned()]).collect();
+    let useless: Arc<dyn Authorizer> = Arc::new(ForwardedToken::undecided(Secret::new("t")));
+
+    for may in [useless, Arc::new(AllowAll)] {
+        let mut world = World::new(&Vec::from_iter(names.iter().map(String::as_str))).with_checks(1, CRITICAL, "0s");
+        for agent in world.agents.values_mut().take(40) {
+            agent.may = Arc::clone(&may);
+            agent.finds = Some(Refused);
+        }
+
+        world.run(20);
+        assert_eq!([world.count(PASSING, "by able"), world.run(100), world.board.checkers()], [1, 0, 33]);
+    }
+}
+
+#[test]
+fn thresholds_count_rounds_also_after_an_election() {
+    let mut world = World::new(&["a", "b"]);
+    let definition = json!({
+        "UDP": "db", "Interval": "10s",
+        "SuccessBeforePassing": 2, "FailuresBeforeWarning": 2, "FailuresBeforeCritical": 3,
+    });
+    world.register("db", CRITICAL, &definition);
+
+    let rounds = [Passing, Critical, Passing, Critical, Critical, Critical, Passing, Passing];
+    let statuses = rounds.into_iter().enumerate().map(|(number, finds)| {
+        if number == 6 {
+            world.elect();
+        }
+        world.set(&["a", "b"], Some(finds));
+        world.run(10);
+        world.check("db").unwrap().status[..1].to_owned()
+    });
+    assert_eq!(statuses.collect::<String>(), "ppppwccp");
+}
+
+#[test]
+fn a_run_is_handed_out_before_it_is_due() {
+    let mut world = World::new(&["a"]).with_checks(1, CRITICAL, "0s");
+    world.run(15);
+    let due = world.runs["0"];
+
+    world.run(58);
+    assert_eq!(world.runs["0"], due + Duration::from_secs(60));
+    assert!(world.now < world.runs["0"]);
 }

@@ -29,12 +29,13 @@ pub(super) const LATER_IN_QUERY: &[Addition] = &[
     ([1, 16, 0], &["Query.Service.SamenessGroup"]),
 ];
 
-const REGISTER: MethodSpec = MethodSpec::write("Catalog.Register", Level::FIRST).with_later_fields(&[
-    ([1, 10, 0], &["Service.SocketPath"]),
-    ([1, 13, 0], &["Service.PeerName"]),
-    ([1, 21, 0], &["Check.Definition.SessionName", "Checks.Definition.SessionName"]),
-    ([1, 22, 0], &["Service.Ports"]),
-]);
+const REGISTER: MethodSpec =
+    MethodSpec::write("Catalog.Register", Level::FIRST).taking(Arguments::Registration).with_later_fields(&[
+        ([1, 10, 0], &["Service.SocketPath"]),
+        ([1, 13, 0], &["Service.PeerName"]),
+        ([1, 21, 0], &["Check.Definition.SessionName", "Checks.Definition.SessionName"]),
+        ([1, 22, 0], &["Service.Ports"]),
+    ]);
 const DEREGISTER: MethodSpec = MethodSpec::write("Catalog.Deregister", Level::FIRST);
 const KV_APPLY: MethodSpec = MethodSpec::write("KVS.Apply", Level::FIRST).naming_key().taking(Arguments::Value);
 /// Writes with a TTL have methods of their own. An older server would ignore the field, and keep the key forever.
@@ -43,6 +44,7 @@ const KV_EXPIRING_APPLY: MethodSpec = MethodSpec::write("KVS.ExpiringApply", Lev
     .naming_key()
     .taking(Arguments::Value);
 const TXN_EXPIRING_APPLY: MethodSpec = MethodSpec::write("Txn.ExpiringApply", Level::HISTORY)
+    .taking(Arguments::Transaction)
     .with_later_fields(LATER_IN_TXN)
     .only_in_curule("a key with a TTL");
 const SESSION_APPLY: MethodSpec = MethodSpec::write("Session.Apply", Level::FIRST)
@@ -50,7 +52,8 @@ const SESSION_APPLY: MethodSpec = MethodSpec::write("Session.Apply", Level::FIRS
 const PREPARED_QUERY_APPLY: MethodSpec = MethodSpec::write("PreparedQuery.Apply", Level::FIRST)
     .with_later_fields(LATER_IN_QUERY)
     .timed("consul.prepared-query.apply");
-const TXN_APPLY: MethodSpec = MethodSpec::write("Txn.Apply", Level::FIRST).with_later_fields(LATER_IN_TXN);
+const TXN_APPLY: MethodSpec =
+    MethodSpec::write("Txn.Apply", Level::FIRST).taking(Arguments::Transaction).with_later_fields(LATER_IN_TXN);
 const AUTOPILOT_SET: MethodSpec = MethodSpec::write("Operator.AutopilotSetConfiguration", Level::FIRST).exempt();
 const CONFIG_ENTRY_APPLY: MethodSpec = MethodSpec::write("ConfigEntry.Apply", Level::FIRST)
     .taking(Arguments::ConfigEntry)

@@ -5,6 +5,8 @@
 mod datacenters;
 mod leader;
 mod order;
+mod silence;
+mod strays;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,6 +20,7 @@ pub(crate) use self::datacenters::Datacenter;
 pub use self::datacenters::Datacenters;
 use self::leader::Demand;
 use self::order::Order;
+pub(crate) use self::strays::{Vetter, Vetting};
 use crate::route::{Contact, KnownServer};
 use crate::{Cluster, rpc};
 
@@ -39,6 +42,9 @@ struct List {
     /// Asks for a round of probes.
     doubt: Notify,
     demand: Demand,
+    /// Held during a round of pings, so that slow calls share it.
+    silence: tokio::sync::Mutex<silence::Rounds>,
+    vetter: Vetter,
 }
 
 impl Default for Servers {
@@ -47,6 +53,8 @@ impl Default for Servers {
             order: watch::Sender::new(Order::new(Instant::now())),
             doubt: Notify::new(),
             demand: Demand::default(),
+            silence: tokio::sync::Mutex::default(),
+            vetter: Vetter::default(),
         }))
     }
 }
@@ -77,6 +85,10 @@ impl Servers {
     /// Asks for a probe of the server in use. If that server names no leader in time, running reads move to another one.
     pub(crate) fn doubt_first(&self) {
         self.0.doubt.notify_one();
+    }
+
+    pub(crate) fn vetter(&self) -> &Vetter {
+        &self.0.vetter
     }
 
     pub(crate) fn with<T>(&self, look: impl FnOnce(&[KnownServer]) -> T) -> T {

@@ -61,6 +61,17 @@ impl Instance {
             && checks.into_iter().all(|(ours, theirs)| same(ours, theirs))
     }
 
+    /// Its encoding, without the secrets that this token may not see.
+    pub(super) fn shown_to(&self, may: &dyn Authorizer) -> Bytes {
+        if !self.row.checks.iter().any(|check| check.has_secrets_from(may)) {
+            return self.encoded.clone();
+        }
+
+        let mut row = self.row.clone();
+        state::health::hide_secrets(&mut row.checks, may);
+        Instance::new(row).encoded
+    }
+
     pub(super) fn may_be_seen(&self, may: &dyn Authorizer) -> bool {
         may.allows_everything() || self.row.is_readable(may)
     }

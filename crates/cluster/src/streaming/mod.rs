@@ -159,7 +159,7 @@ impl Subscription {
             last = Some(key.clone());
             if instance.may_be_seen(&*self.may) {
                 bytes += instance.encoded.len();
-                events.push(event(index, &Change::Put(Arc::clone(instance))));
+                events.push(event(index, &Change::Put(Arc::clone(instance)), &*self.may));
             }
             if bytes >= BATCH_BYTES {
                 break;
@@ -199,7 +199,7 @@ impl Subscription {
             if changes.peek().is_none() {
                 self.told = self.seen.index.0;
             }
-            let events = some.into_iter().map(|change| event(self.told, change)).collect();
+            let events = some.into_iter().map(|change| event(self.told, change, &*self.may)).collect();
             self.ready.push_back(together(self.told, events));
         }
         Ok(())
@@ -226,9 +226,9 @@ fn reset() -> Status {
     Status::new(Code::Aborted, "subscription closed by server, client must reset state and resubscribe")
 }
 
-fn event(index: u64, change: &Change) -> Event {
+fn event(index: u64, change: &Change, may: &dyn Authorizer) -> Event {
     let op = if matches!(change, Change::Put(_)) { message::REGISTER } else { message::DEREGISTER };
-    let update = ServiceHealthUpdate { op, instance: change.instance().encoded.clone() };
+    let update = ServiceHealthUpdate { op, instance: change.instance().shown_to(may) };
     Event { index, payload: Some(Payload::ServiceHealth(update)) }
 }
 

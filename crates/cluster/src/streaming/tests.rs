@@ -220,12 +220,8 @@ fn policy(rules: &str) -> Command {
     Command::Acl(AclCommand::PolicySet(PolicyBatchSet { policies: vec![policy] }))
 }
 
-#[tokio::test]
-async fn events_are_filtered_by_token_and_reset_on_acl_change() {
-    let server = server(Some(DefaultPolicy::Deny));
-    put(&server, "a", "web-1", "passing").await;
-    put(&server, "b", "web-1", "passing").await;
-    write(&server, policy(r#"service "web" { policy = "read" } node "a" { policy = "read" }"#)).await;
+/// Its secret is `secret`, and it has the one policy.
+async fn create_token(server: &LocalServer) {
     let token = Token {
         accessor_id: "00000000-2222-0000-0000-000000000000".into(),
         secret_id: Secret::new("secret"),
@@ -233,7 +229,34 @@ async fn events_are_filtered_by_token_and_reset_on_acl_change() {
         ..Token::default()
     };
     let batch = TokenBatchSet { tokens: vec![token], allow_missing_links: true, ..TokenBatchSet::default() };
-    write(&server, Command::Acl(AclCommand::TokenSet(batch))).await;
+    write(server, Command::Acl(AclCommand::TokenSet(batch))).await;
+}
+
+#[tokio::test]
+async fn only_a_writer_gets_the_headers_of_a_check() {
+    let server = server(Some(DefaultPolicy::Deny));
+    let check = serde_json::json!({"Node": "a", "CheckID": "c", "ServiceID": "web", "Definition": {"Header": {"A": ["hunter2"]}}});
+    let service =
+        serde_json::json!({"Node": "a", "Address": "a", "Service": {"ID": "web", "Service": "web"}, "Check": check});
+    write(&server, Command::Register(serde_json::from_value(service).unwrap())).await;
+
+    for (access, expected) in [("read", "<hidden>"), ("write", "hunter2")] {
+        write(&server, policy(&format!(r#"service "web" {{ policy = "{access}" }} node "a" {{ policy = "read" }}"#)))
+            .await;
+        create_token(&server).await;
+
+        let event = timeout(TIMEOUT, subscribe(server.clone(), request(0, "secret")).next()).await.unwrap();
+        assert!(String::from_utf8_lossy(&event.unwrap().unwrap().encode_to_vec()).contains(expected), "{access}");
+    }
+}
+
+#[tokio::test]
+async fn events_are_filtered_by_token_and_reset_on_acl_change() {
+    let server = server(Some(DefaultPolicy::Deny));
+    put(&server, "a", "web-1", "passing").await;
+    put(&server, "b", "web-1", "passing").await;
+    write(&server, policy(r#"service "web" { policy = "read" } node "a" { policy = "read" }"#)).await;
+    create_token(&server).await;
     let mut view = View::open(&server, &request(0, "secret")).await;
     assert_eq!(view.text(), "a/web-1=passing");
     assert_eq!(View::open(&server, &request(0, "")).await.text(), "");

@@ -31,7 +31,7 @@ pub(crate) fn unknown_to(version: Version, method: &MethodSpec, args: &[u8]) -> 
     };
     let in_entry = |kind: &str, entry: &[u8]| Some(describe(kind, later_in_use(of_kind(kind), version, entry).next()?));
     match method.arguments {
-        Arguments::Fields | Arguments::Value => in_call(args),
+        Arguments::Fields | Arguments::Value | Arguments::Registration | Arguments::Transaction => in_call(args),
         Arguments::KindOfConfigEntry => in_entry(&Fields::decode(args).ok()?.get::<String>("Kind").ok()?, &[]),
         Arguments::ConfigEntry | Arguments::ConfigEntryToDelete => {
             let (kind, request) = unwrapped(args)?;

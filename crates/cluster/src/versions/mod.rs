@@ -119,10 +119,24 @@ impl ServerVersions {
                 Some(level) => above_level(level, method, args),
                 None => method.own_feature.map(|feature| (feature.to_owned(), Since::Curule)),
             })
+            .or_else(|| lost_thresholds(server.level, method, args))
             .map_or(Ok(()), |(feature, since)| {
                 Err(Error::Unsupported(Box::new(Unsupported { feature, since, server: server.clone() })))
             })
     }
+}
+
+/// Consul and older releases would store such a check without them.
+fn lost_thresholds(supported: Option<Level>, method: &MethodSpec, args: &[u8]) -> Option<(String, Since)> {
+    let command = match method.arguments {
+        _ if supported >= Some(Level::CHECKS) => return None,
+        Arguments::Registration => Command::Register(msgpack::from_slice(args).ok()?),
+        Arguments::Transaction => Command::Txn(msgpack::from_slice(args).ok()?),
+        _ => return None,
+    };
+
+    let since = supported.map_or(Since::Curule, |supported| Since::Level { needed: Level::CHECKS, supported });
+    (command.level() == Level::CHECKS).then(|| ("an external check with thresholds".to_owned(), since))
 }
 
 /// Releases of Curule with different levels report the same version.

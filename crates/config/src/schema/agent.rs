@@ -128,7 +128,7 @@ pub static AGENT: Schema = Schema {
         text("serf_wan").about("the address for WAN gossip, if it is not `bind_addr`"),
         boolean("server").about("the agent is a server, and stores the cluster's data"),
         text("server_name")
-            .about("no effect: a server's certificate must have the name `server.<datacenter>.<domain>`"),
+            .about("a name that `enable_agent_tls_for_checks` accepts; servers need `server.<datacenter>.<domain>`"),
         text("server_rejoin_age_max").about("a server that was down for longer refuses to start"),
         whole("service", &SERVICE),
         sections("services", &SERVICE).about("several services, each with the keys of `service`"),

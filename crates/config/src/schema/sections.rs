@@ -439,6 +439,8 @@ pub(super) static EXTERNAL_CHECKS: Schema = Schema {
     keys: &[
         boolean("enabled").about("the agent runs checks of services that have no agent"),
         texts("allowed_cidrs").about("the networks that these checks may connect to"),
+        text("esm_service")
+            .about("on servers: the name of consul-esm's service, if it is not `consul-esm`; empty for none"),
     ],
 };
 

@@ -165,7 +165,7 @@ fn the_environments_proxy_is_asked() {
 fn checks_show_the_agents_certificate_when_told_to() {
     let home = Home::dev();
     let key = KeyPair::generate().expect("there is randomness");
-    let mut params = CertificateParams::new(vec!["127.0.0.1".to_owned()]).expect("the name is sound");
+    let mut params = CertificateParams::new(["127.0.0.1", "n1"].map(str::to_owned)).expect("the names are sound");
     // A single certificate for everything, which is also its own authority. Go accepts it for servers and for clients.
     params.is_ca = IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     let certificate = home.write("agent.pem", &params.self_signed(&key).expect("it is sound").pem());
@@ -186,7 +186,14 @@ fn checks_show_the_agents_certificate_when_told_to() {
     let home = home.config("enable_agent_tls_for_checks = true");
     let agent = home.start();
     wait_until("the agent's certificate is shown and its authority trusted", || status(&agent, "own") == "passing");
-    assert!(TcpStream::connect(("127.0.0.1", port)).is_ok());
+
+    // The certificate is not for `localhost`, but for the name of the node.
+    for (name, expected) in [("", "200 OK"), ("db", "x509")] {
+        let url = format!("https://localhost:{port}/v1/status/leader");
+        let check = json!({"Name": "named", "HTTP": url, "TLSServerName": name, "Interval": "1s"});
+        agent.put_json("/v1/agent/check/register", &check).status(200);
+        wait_until(expected, || agent.get("/v1/agent/checks").json()["named"]["Output"].to_string().contains(expected));
+    }
 }
 
 #[test]

@@ -1,60 +1,20 @@
 //! The cluster runs the checks of services without an agent.
 
-use std::io::{Read as _, Write as _};
-use std::net::{SocketAddr, TcpListener};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use conformance::{Agent, Value, json};
+use state::Level;
 
+use crate::cluster_acl::{ACL, token};
 use crate::commands::run;
 use crate::fixture::{Fixture, client, leading, server};
 use crate::harness::{Home, Process, wait_until, wait_within};
+use crate::streams::Stream;
+use crate::target::{OK, Target};
 
 const CHECKER: &str = r#"external_checks { enabled = true allowed_cidrs = ["127.0.0.1/32"] }"#;
-const OK: &str = "200 OK";
 const ROOT: &str = "11111111-2222-3333-4444-555555555555";
 const PATIENCE: Duration = Duration::from_secs(90);
-
-/// An HTTP server. It counts its connections.
-struct Target {
-    address: SocketAddr,
-    head: Arc<std::sync::Mutex<String>>,
-    calls: Arc<AtomicUsize>,
-}
-
-impl Target {
-    fn start(host: &str, head: &str) -> Self {
-        let listener = TcpListener::bind((host, 0)).expect("a free port");
-        let target = Target {
-            address: listener.local_addr().expect("it is bound"),
-            head: Arc::new(head.to_owned().into()),
-            calls: Arc::default(),
-        };
-        let (head, calls) = (Arc::clone(&target.head), Arc::clone(&target.calls));
-        std::thread::spawn(move || {
-            for mut stream in listener.incoming().flatten() {
-                let call = calls.fetch_add(1, Ordering::Relaxed);
-                let _ = stream.read(&mut [0; 1024]);
-                let _ = write!(
-                    stream,
-                    "HTTP/1.1 {}\r\nConnection: close\r\n\r\ncall {call}",
-                    head.lock().expect("no panic")
-                );
-            }
-        });
-        target
-    }
-
-    fn calls(&self) -> usize {
-        self.calls.load(Ordering::Relaxed)
-    }
-
-    fn check(&self) -> Value {
-        json!({"HTTP": format!("http://{}/", self.address), "Interval": "1s"})
-    }
-}
 
 fn register(agent: &Agent, id: &str, status: &str, definition: &Value) {
     let request = json!({
@@ -123,6 +83,8 @@ fn only_the_allowed_networks_are_reached() {
         ("http", outside.check(), refusal),
         ("tcp", json!({"TCP": format!("[::ffff:127.0.0.2]:{port}")}), refusal),
         ("grpc", json!({"GRPC": format!("{}/web", outside.address)}), refusal),
+        ("udp", json!({"UDP": outside.address}), refusal),
+        ("h2ping", json!({"H2PING": outside.address}), refusal),
         ("redirect", redirecting.check(), "outside the allowed networks"),
         ("unix", json!({"HTTP": format!("unix://{}", socket.display())}), ""),
     ];
@@ -135,7 +97,7 @@ fn only_the_allowed_networks_are_reached() {
         await_check(&agent, id, "critical", text);
     }
     wait_until("doctor names the refused checks and the script", || {
-        run(&agent, "", &["doctor"]).1.contains("no agent runs: 4")
+        run(&agent, "", &["doctor"]).1.contains("no agent runs: 7")
     });
     unix.set_nonblocking(true).unwrap();
     assert_eq!((outside.calls(), unix.accept().is_ok(), marker.exists()), (0, false, false));
@@ -212,7 +174,7 @@ fn a_definition_file_is_registered_without_an_agent() {
         ("-node=far", r#"{ tcp = "127.0.0.1" interval = "1s" }"#, "missing port"),
         ("-node=far", r#"{ id = "x" ttl = "1s" }, { id = "X" ttl = "1s" }"#, "two checks"),
         ("-node=far", r#"{ args = ["true"] interval = "1s" }"#, "no scripts"),
-        ("-node=far", r#"{ udp = "127.0.0.1:1" interval = "1s" }"#, "not supported yet"),
+        ("-node=far", r#"{ alias_service = "web" }"#, "not supported yet"),
     ] {
         let (code, text) = services(&agent, &["register", "-external", flag, &file(check)]);
         assert!(code == 1 && text.contains(cause), "{text}");
@@ -236,4 +198,65 @@ fn a_node_is_pinged_if_it_asks_for_that() {
         ));
     }
     assert!(check["CheckID"] == "externalNodeHealth" && says(check, "passing", "the node answers"), "{check}");
+}
+
+#[test]
+fn thresholds_apply_to_each_kind_once_all_servers_know_them() {
+    let options = r#"interval = "1s" status = "passing" failures_before_warning = 1 failures_before_critical = 9999"#;
+    let checks =
+        ["tcp", "udp", "h2ping"].map(|kind| format!(r#"{{ id = "{kind}" {kind} = "127.0.0.1:1" {options} }}"#));
+    let service = format!(r#"service {{ name = "db" address = "127.0.0.1" checks = [{}] }}"#, checks.join(","));
+    let register = |(home, agent): &(Home, Process)| {
+        services(agent, &["register", "-external", "-node=far", home.write("db.hcl", &service).to_str().unwrap()])
+    };
+
+    let held_back = Fixture::servers(1).clients(1).level(Level::REPAIR).start();
+    let (code, text) = register(&held_back.clients[0]);
+    assert!(code == 1 && text.contains("feature level 10"), "{text}");
+
+    let cluster = Fixture::servers(1).clients(1).config(CHECKER).start();
+    assert_eq!(register(&cluster.clients[0]).0, 0);
+    for kind in ["tcp", "udp", "h2ping"] {
+        await_check(&cluster.clients[0].1, kind, "warning", "connection refused");
+    }
+}
+
+#[test]
+fn only_a_token_that_may_write_a_check_sees_its_headers() {
+    let cluster = Fixture::servers(1).clients(1).config(ACL).start();
+    let server = &cluster.servers[0].1;
+    let definition = json!({"HTTP": "http://127.0.0.1:1/", "Header": {"Authorization": ["hunter2"]}});
+    let [writer, reader] = ["write", "read"].map(|access| {
+        token(server, access, &format!(r#"service "db" {{ policy = "{access}" }} node "far" {{ policy = "read" }}"#))
+    });
+    let query = json!({"Name": "db", "Service": {"Service": "db"}});
+    server.post("/v1/query", query.to_string()).header("X-Consul-Token", ROOT).status(200);
+
+    for (_, agent) in cluster.servers.iter().chain(&cluster.clients) {
+        for (secret, expected) in [(&writer, "hunter2"), (&reader, "hidden")] {
+            let check = |place: &str, body: Value| assert!(body.to_string().contains(expected), "{place}: {body}");
+            register(server, "db", "passing", &definition);
+
+            for route in [
+                "health/node/far",
+                "health/checks/db",
+                "health/state/any",
+                "health/service/db",
+                "health/service/db?cached",
+                "query/db/execute",
+                "internal/ui/node/far",
+                "internal/ui/nodes",
+            ] {
+                check(route, agent.get(format!("/v1/{route}")).header("X-Consul-Token", secret).json());
+            }
+            let get = json!([{"Check": {"Verb": "get", "Check": {"Node": "far", "CheckID": "db"}}}]);
+            check("txn", agent.put_json("/v1/txn", &get).header("X-Consul-Token", secret).json());
+
+            let mut stream = Stream::request(agent, &format!("service=db&token={secret}"), "", "");
+            let first: Value = (0..9).map(|_| stream.event()).take_while(|event| event["Event"] != "synced").collect();
+            check("a stream's start", first);
+            register(server, "db", "warning", &definition);
+            check("a stream's change", stream.event());
+        }
+    }
 }

@@ -205,6 +205,20 @@ impl Node {
         }
     }
 
+    /// Drops what the node sends to the RPC port of these addresses, without an error.
+    pub(crate) fn block_rpc(&self, network: &str) {
+        let port = self.port();
+        run(&format!("tc qdisc add dev {port} clsact"));
+        run(&format!(
+            "tc filter add dev {port} ingress protocol ip u32 match ip dst {network} match ip dport 8300 0xffff \
+             action mirred egress redirect dev hole"
+        ));
+    }
+
+    pub(crate) fn unblock_rpc(&self) {
+        run(&format!("tc qdisc del dev {} clsact", self.port()));
+    }
+
     /// How many packets it has lost.
     pub(crate) fn lost(&self) -> u64 {
         let count = |direction| {

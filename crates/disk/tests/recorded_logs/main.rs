@@ -42,6 +42,7 @@ levels! {
     level_7_replays_its_own_log: 7,
     level_8_replays_its_own_log: 8,
     level_9_replays_its_own_log: 9,
+    level_10_replays_its_own_log: 10,
 }
 
 fn replay_level(level: Level) {

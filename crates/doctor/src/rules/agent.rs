@@ -3,10 +3,10 @@
 use wire::time::GoTime;
 
 use super::span;
-use crate::facts::{AgentFacts, Certificate, Facts, Gossip, Process, Server, Token, Trouble};
+use crate::facts::{AgentFacts, Certificate, CheckRuns, Facts, Gossip, Process, Server, Token, Trouble};
 use crate::kinds::{
-    self, CERTIFICATE_EXPIRED, CERTIFICATE_EXPIRING, CERTIFICATE_NOT_YET_VALID, Kind, LATER_TROUBLE, LOG_BLOCKED,
-    MESH_CERTIFICATE_EXPIRING, MESH_CERTIFICATE_INVALID, OFFLINE_DISCOVERY, PACKET_LOSS, PEER_UNREACHABLE,
+    self, CERTIFICATE_EXPIRED, CERTIFICATE_EXPIRING, CERTIFICATE_NOT_YET_VALID, CHECKS_LATE, Kind, LATER_TROUBLE,
+    LOG_BLOCKED, MESH_CERTIFICATE_EXPIRING, MESH_CERTIFICATE_INVALID, OFFLINE_DISCOVERY, PACKET_LOSS, PEER_UNREACHABLE,
     REGISTRATIONS_NOT_STORED, RELOAD_FAILED, TOKEN_EXPIRING, TOKEN_LACKS_PERMISSION, TOKEN_REJECTED,
 };
 use crate::{Report, Unchecked};
@@ -15,6 +15,9 @@ use crate::{Report, Unchecked};
 const NOTICE_MAX: i64 = 30 * 86_400;
 /// Of 32 probes. Fewer may come from one member that has paused.
 const LATE_PROBES_MIN: u32 = 5;
+/// Fewer late runs, or a smaller part of all runs, may come from one short pause of the process.
+const LATE_RUNS_MIN: u64 = 10;
+const LATE_RUNS_DIVISOR: u64 = 4;
 
 pub(super) fn check(node: &str, own: &AgentFacts, facts: &Facts, report: &mut Report) {
     for trouble in own.server.iter().flat_map(|server| &server.troubles) {
@@ -54,7 +57,8 @@ fn is_resting(server: &Server) -> bool {
 }
 
 fn check_process(node: &str, process: &Process, report: &mut Report) {
-    let Process { has_failed_reload, blocked_logs, storage_fault, late_probes, answers_offline } = process;
+    let Process { has_failed_reload, blocked_logs, storage_fault, late_probes, answers_offline, check_runs } = process;
+    check_lateness(node, check_runs, report);
     if *has_failed_reload {
         report.add(&RELOAD_FAILED, node, "its files were refused, or could not be applied");
     }
@@ -70,6 +74,17 @@ fn check_process(node: &str, process: &Process, report: &mut Report) {
     if *late_probes >= LATE_PROBES_MIN {
         report.add(&PACKET_LOSS, node, format!("{late_probes} of its last 32 pings to live members got no timely ack"));
     }
+}
+
+fn check_lateness(node: &str, &CheckRuns { all, late, without_files }: &CheckRuns, report: &mut Report) {
+    let reason = if without_files > 0 {
+        "it may open too few files"
+    } else if late >= LATE_RUNS_MIN.max(all / LATE_RUNS_DIVISOR) {
+        "the process is busy or was paused"
+    } else {
+        return;
+    };
+    report.add(&CHECKS_LATE, node, format!("{late} of its last {all} runs were late, because {reason}"));
 }
 
 /// Automatic renewal happens before the last tenth of a lifetime, so short lifetimes cause no warnings.

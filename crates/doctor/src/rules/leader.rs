@@ -2,11 +2,11 @@
 
 use super::agent::check_certificate;
 use super::span;
-use crate::facts::{Backup, Facts, Follower, Gateways, Gossip, Peering, Replication, UnattendedChecks};
+use crate::facts::{Backup, Facts, Follower, Gateways, Gossip, Peering, Replication, UnattendedChecks, UnsyncedAgents};
 use crate::kinds::{
-    BACKUP_FAILED, BACKUP_OVERDUE, BACKUPS_NOT_CONFIGURED, BACKUPS_NOT_PRUNED, DATACENTER_UNREACHABLE,
-    EXTERNAL_CHECKS_NOT_RUN, FEATURE_LEVEL_HELD, GATEWAYS_DOWN, MIRROR_BEHIND, PEERING_FAILING, PEERING_TERMINATED,
-    REPLICATION_BEHIND, SERVER_BEHIND, STATE_DIVERGED,
+    AGENTS_NOT_SYNCED, BACKUP_FAILED, BACKUP_OVERDUE, BACKUPS_NOT_CONFIGURED, BACKUPS_NOT_PRUNED,
+    DATACENTER_UNREACHABLE, EXTERNAL_CHECKS_NOT_RUN, EXTERNAL_CHECKS_YIELDED, FEATURE_LEVEL_HELD, GATEWAYS_DOWN,
+    MIRROR_BEHIND, PEERING_FAILING, PEERING_TERMINATED, REPLICATION_BEHIND, SERVER_BEHIND, STATE_DIVERGED,
 };
 use crate::{LastBackup, Report};
 
@@ -35,9 +35,16 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
     }
     leader.peerings.iter().for_each(|peering| check_peering(peering, report));
     check_gateways(&leader.gateways, report);
-    if let UnattendedChecks { count: count @ 1.., example } = &leader.unattended_checks {
+    if let UnattendedChecks { count: count @ 1.., example, .. } = &leader.unattended_checks {
         let example = example.as_ref().map(|check| format!(", such as {check}")).unwrap_or_default();
         report.add(&EXTERNAL_CHECKS_NOT_RUN, "", format!("checks that no agent runs: {count}{example}"));
+    }
+    if let Some(service) = &leader.unattended_checks.left_to {
+        report.add(&EXTERNAL_CHECKS_YIELDED, "", format!("the service {service:?} has a healthy instance"));
+    }
+    if let UnsyncedAgents { count: count @ 1.., names } = &leader.unsynced_agents {
+        let names = if names.is_empty() { String::new() } else { format!(", such as {}", names.join(", ")) };
+        report.add(&AGENTS_NOT_SYNCED, "", format!("agents whose calls fail or are refused: {count}{names}"));
     }
 }
 

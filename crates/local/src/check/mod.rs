@@ -5,7 +5,7 @@
 pub mod alias;
 pub mod definition;
 pub mod output;
-pub(crate) mod thresholds;
+pub mod thresholds;
 pub(crate) mod ttl;
 
 use std::fmt;
@@ -61,11 +61,27 @@ pub struct Verdict {
     pub output: String,
     /// Compat: a script that timed out or could not start is critical at once, whatever the thresholds say.
     pub is_final: bool,
+    /// Set if the run has failed before it could look at its target.
+    pub obstacle: Option<Obstacle>,
+}
+
+/// Why a run could not find out whether its target is healthy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Obstacle {
+    /// The agent's settings forbid the address.
+    Forbidden,
+    /// The name may be gone, or in a zone that this machine does not see.
+    NoSuchName,
+    NoNameServer,
+    /// This machine has not sent the packet.
+    NoRoute,
+    /// The process may open no further file.
+    NoFiles,
 }
 
 impl Verdict {
     pub fn new(status: Status, output: impl Into<String>) -> Verdict {
-        Verdict { status, output: output.into(), is_final: false }
+        Verdict { status, output: output.into(), is_final: false, obstacle: None }
     }
 
     pub fn passing(output: impl Into<String>) -> Verdict {
@@ -74,6 +90,10 @@ impl Verdict {
 
     pub fn critical(output: impl Into<String>) -> Verdict {
         Verdict::new(Status::Critical, output)
+    }
+
+    pub fn failed(output: impl Into<String>, obstacle: Option<Obstacle>) -> Verdict {
+        Verdict { obstacle, ..Verdict::critical(output) }
     }
 }
 

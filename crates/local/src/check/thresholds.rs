@@ -6,7 +6,7 @@
 use super::{Status, Verdict};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Thresholds {
+pub struct Thresholds {
     success_before_passing: i64,
     failures_before_warning: i64,
     failures_before_critical: i64,
@@ -16,11 +16,7 @@ pub(crate) struct Thresholds {
 
 impl Thresholds {
     /// `failures_before_warning` of 0 means the same as `failures_before_critical`.
-    pub(crate) fn new(
-        success_before_passing: i64,
-        failures_before_warning: i64,
-        failures_before_critical: i64,
-    ) -> Thresholds {
+    pub fn new(success_before_passing: i64, failures_before_warning: i64, failures_before_critical: i64) -> Thresholds {
         let failures_before_warning = match failures_before_warning {
             0 => failures_before_critical,
             given => given,
@@ -36,7 +32,7 @@ impl Thresholds {
 
     /// Returns the verdict if it is to be published, or `None` while there were too few results of its kind in a row.
     /// `is_critical` is whether the published status is critical.
-    pub(crate) fn pass(&mut self, verdict: Verdict, is_critical: bool) -> Option<Verdict> {
+    pub fn pass(&mut self, verdict: Verdict, is_critical: bool) -> Option<Verdict> {
         if verdict.is_final {
             return Some(verdict);
         }

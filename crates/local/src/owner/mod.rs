@@ -198,6 +198,17 @@ impl Owner {
         Backlog { unstored_files: self.queue.stale_count(), unsynced_records: self.sync.backlog() }
     }
 
+    /// Whether [`Owner::sample_lag`] may find a lag.
+    #[must_use]
+    pub fn awaits_servers(&self) -> bool {
+        self.sync.is_pending()
+    }
+
+    /// For how long the agent has tried in vain to bring the catalog up to date. Call it regularly while it awaits servers.
+    pub fn sample_lag(&mut self, now: Now) -> Duration {
+        self.sync.sample_lag(now)
+    }
+
     pub fn handle(&mut self, input: Input, now: Now) {
         match input {
             Input::Request(request) if request.change.is_ordered() => self.enqueue(request, now),

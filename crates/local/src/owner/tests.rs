@@ -1,5 +1,6 @@
 //! Single rules of the owner. `sim` has overlapping requests and faults at random.
 
+mod lag;
 mod timers;
 
 use std::collections::BTreeMap;

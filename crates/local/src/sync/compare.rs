@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use state::Folded;
 use state::catalog::{Node, NodeService, SERF_HEALTH};
-use state::health::HealthCheck;
+use state::health::{HealthCheck, unsynced};
 use state::virtual_ip::GATEWAY_TAG_PREFIX;
 
 use super::Sync;
@@ -158,6 +158,11 @@ impl Marks {
                 mark.homes.clear();
             }
             mark.homes.extend(their_home);
+        }
+
+        // The checks that the leader has added stand for changes that the catalog lacks.
+        if self.lack_change_until(self.version()) {
+            listed.retain(|_, theirs| !unsynced::is_added(theirs));
         }
         for (id, theirs) in listed.into_iter().filter(|(_, theirs)| theirs.check_id != SERF_HEALTH) {
             let home = Folded::from(&*theirs.service_id);

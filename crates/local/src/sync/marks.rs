@@ -120,6 +120,11 @@ impl Marks {
         self.all.len()
     }
 
+    /// Whether the catalog may lack a change of a service or check up to this version.
+    pub(super) fn lack_change_until(&self, version: u64) -> bool {
+        self.all.iter().any(|(item, mark)| *item != Item::Node && mark.since.is_some_and(|since| since <= version))
+    }
+
     pub(super) fn take_wish_to_compare(&mut self) -> bool {
         std::mem::take(&mut self.wishes_to_compare)
     }

@@ -61,6 +61,8 @@ pub(crate) struct Sync {
     is_cut_off: bool,
     doubt_until: Duration,
     members: usize,
+    /// The version of the marks at the first sample of the current lag, and the time of that sample.
+    lagging: Option<(u64, Duration)>,
     /// Something has happened that may allow another write.
     is_stirred: bool,
 }
@@ -82,6 +84,8 @@ struct Comparison {
     running: Option<bool>,
     failures: u32,
     has_ended_once: bool,
+    /// When the first of those began that the servers have not answered.
+    unanswered_since: Option<Duration>,
     /// When a denied comparison has last marked everything.
     marked_all_at: Option<Duration>,
 }
@@ -173,6 +177,21 @@ impl Sync {
         self.marks.len()
     }
 
+    /// Whether something waits for the servers.
+    pub(crate) fn is_pending(&self) -> bool {
+        self.backlog() > 0 || self.comparison.unanswered_since.is_some()
+    }
+
+    /// For how long a change or a comparison has waited. A change counts from the first sample that finds it.
+    pub(crate) fn sample_lag(&mut self, now: Now) -> Duration {
+        let mut samples = self.lagging.into_iter().chain([(self.marks.version(), now.uptime)]);
+        let is_running = self.phase == Phase::Running;
+        self.lagging = samples.find(|(version, _)| is_running && self.marks.lack_change_until(*version));
+
+        let since = self.lagging.map(|(_, since)| since).into_iter().chain(self.comparison.unanswered_since).min();
+        since.filter(|_| is_running).map_or(Duration::ZERO, |since| now.uptime.saturating_sub(since))
+    }
+
     pub(crate) fn deadline(&self) -> Option<Duration> {
         let can_compare = self.phase == Phase::Running && self.comparison.running.is_none() && self.calls.is_empty();
         let next_call = self.retry_at.or(can_compare.then_some(self.comparison.due));
@@ -199,6 +218,7 @@ impl Sync {
                 let latest = std::mem::take(&mut self.comparison.needs_latest);
                 // A wish that comes during this comparison starts another one.
                 (self.comparison.running, self.comparison.due) = (Some(latest), Duration::MAX);
+                self.comparison.unanswered_since.get_or_insert(now.uptime);
                 effects.push(Effect::Compare { latest });
             }
             return;
@@ -277,6 +297,7 @@ impl Sync {
     pub(crate) fn compared(&mut self, listing: Option<&Listing>, local: &Local, now: Now) {
         let is_latest = self.comparison.running.take() == Some(true);
         (self.comparison.failures, self.comparison.has_ended_once) = (0, true);
+        self.comparison.unanswered_since = None;
         self.note_outcome(Outcome::Done, self.epoch, now);
         let interval = local.settings.sync_interval.saturating_mul(scale_of(self.members));
         let is_retry = self.marks.awaits_comparison();

@@ -130,6 +130,9 @@ impl<'s> Conversion<'s> {
             }
             self.note_later_fields("service", &service.service, &**service);
         }
+        if let Some(check) = request.check.as_ref().filter(|check| check.definition.has_thresholds()) {
+            self.lose(format!("check {:?}: its thresholds", check.check_id));
+        }
     }
 
     /// These records came from Consul, and Curule has not changed them.

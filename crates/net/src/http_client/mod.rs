@@ -11,6 +11,7 @@ mod proxy;
 mod redirect;
 mod url;
 
+use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,7 +25,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::dial::{self, DialError, Stream};
+use crate::dial::{self, DialCause, DialError, Stream};
 use crate::networks::Networks;
 use crate::tls;
 
@@ -225,31 +226,40 @@ impl Client {
         deadline: Option<Instant>,
         is_sent_elsewhere: bool,
     ) -> Result<Response, HttpError> {
+        let failure = |cause| HttpError { at: Some((request.method.to_string(), request.url.to_string())), cause };
+        let (stream, proxy) = self.connect(request, deadline, is_sent_elsewhere).await.map_err(failure)?;
+
         let exchange = async {
-            let (stream, proxy) = self.connect(request, is_sent_elsewhere).await?;
+            let is_encrypted = matches!(request.url.scheme, Scheme::Https);
+            let stream = if is_encrypted { Box::pin(self.encrypt(stream, &request.url)).await? } else { stream };
             if stream.alpn() == Some(HTTP2) {
-                send_http2(stream, request).await
+                Box::pin(send_http2(stream, request)).await
             } else {
                 send_http1(stream, request, proxy).await
             }
         };
-        let cause = match before(deadline, exchange).await {
-            Some(Ok((head, body))) => return Ok(Response::new(request, head, body, deadline)),
-            Some(Err(cause)) => cause,
-            None => Cause::TimeoutAwaitingHeaders,
-        };
-        Err(HttpError { at: Some((request.method.to_string(), request.url.to_string())), cause })
+        let (head, body) = before_headers(deadline, pin!(exchange)).await.map_err(failure)?;
+        Ok(Response::new(request, head, body, deadline))
     }
 
     /// Returns the stream, and the proxy if the request is to be addressed to one.
-    async fn connect(&self, request: &Request, is_sent_elsewhere: bool) -> Result<(Stream, Option<Proxy>), Cause> {
+    async fn connect(
+        &self,
+        request: &Request,
+        deadline: Option<Instant>,
+        is_sent_elsewhere: bool,
+    ) -> Result<(Stream, Option<Proxy>), Cause> {
         let Request { url, networks, .. } = request;
         let is_encrypted = match &url.scheme {
             Scheme::Unix(_) if networks.is_restricted() => {
-                return Err(Cause::Request("a Unix socket is outside the allowed networks".to_owned()));
+                return Err(dial_failure(DialError {
+                    network: "unix",
+                    address: None,
+                    cause: DialCause::OutsideNetworks,
+                }));
             }
             Scheme::Unix(path) => {
-                let stream = dial::unix(path).await.map_err(dial_failure)?;
+                let stream = before_headers(deadline, async { dial::unix(path).await.map_err(dial_failure) }).await?;
                 return Ok((stream, None));
             }
             Scheme::Other { name, .. } => {
@@ -266,23 +276,29 @@ impl Client {
         if url.host_name().parse().is_ok_and(|address| !is_allowed(address)) {
             return Err(Cause::Request("a redirect may not lead to a link-local address".to_owned()));
         }
-        let (stream, proxy) = match if networks.is_restricted() { None } else { self.proxies.choose(url)? } {
-            None => {
-                let dialled = dial::tcp_where(&url.dial_address(), None, networks, is_allowed).await;
-                (dialled.map_err(dial_failure)?, None)
-            }
-            Some(proxy) if is_encrypted || !proxy.takes_requests() => {
-                (proxy.reach(Some(&url.dial_address())).await?, None)
-            }
-            Some(proxy) => (proxy.reach(None).await?, Some(proxy)),
-        };
-        if !is_encrypted {
-            return Ok((stream, proxy));
+
+        let address = url.dial_address();
+        if !networks.is_restricted()
+            && let Some(proxy) = self.proxies.choose(url)?
+        {
+            let tunnel = (is_encrypted || !proxy.takes_requests()).then_some(address.as_str());
+            let stream = before_headers(deadline, Box::pin(proxy.reach(tunnel))).await?;
+            return Ok((stream, tunnel.is_none().then_some(proxy)));
         }
+
+        let left = || deadline.map(|end| end.saturating_duration_since(Instant::now()));
+        match dial::tcp_where(&address, left(), networks, is_allowed).await {
+            Ok(stream) => Ok((stream, None)),
+            Err(DialError { cause: DialCause::Timeout, .. }) if left() == Some(Duration::ZERO) => {
+                Err(Cause::TimeoutAwaitingHeaders)
+            }
+            Err(error) => Err(dial_failure(error)),
+        }
+    }
+
+    async fn encrypt(&self, stream: Stream, url: &Url) -> Result<Stream, Cause> {
         let tls = self.tls.as_ref().ok_or_else(|| Cause::Request("https needs TLS settings".to_owned()))?;
-        let tls = tls.with_protocols(PROTOCOLS);
-        let stream = tls.connect(stream, url.host_name(), None).await.map_err(Cause::Tls)?;
-        Ok((stream, None))
+        tls.with_protocols(PROTOCOLS).connect(stream, url.host_name(), None).await.map_err(Cause::Tls)
     }
 }
 
@@ -307,6 +323,13 @@ async fn before<F: Future>(deadline: Option<Instant>, work: F) -> Option<F::Outp
         Some(deadline) => tokio::time::timeout_at(deadline, work).await.ok(),
         None => Some(work.await),
     }
+}
+
+async fn before_headers<T>(
+    deadline: Option<Instant>,
+    work: impl Future<Output = Result<T, Cause>>,
+) -> Result<T, Cause> {
+    before(deadline, work).await.unwrap_or(Err(Cause::TimeoutAwaitingHeaders))
 }
 
 async fn send_http1(stream: Stream, request: &Request, proxy: Option<Proxy>) -> Result<(Head, Body), Cause> {

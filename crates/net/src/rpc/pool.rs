@@ -135,6 +135,7 @@ impl std::error::Error for CallError {}
 #[derive(Clone)]
 pub struct Pool {
     shared: Arc<Shared>,
+    needs_vetting: bool,
 }
 
 struct Shared {
@@ -157,6 +158,7 @@ impl Pool {
     pub fn dialing(limits: PoolLimits, dialer: Dialer) -> Pool {
         let over = CancellationToken::new();
         Pool {
+            needs_vetting: false,
             shared: Arc::new(Shared {
                 limits,
                 dialer,
@@ -187,6 +189,26 @@ impl Pool {
         if let Some(known) = self.shared.addresses.lock().get(&address) {
             known.sessions.lock().clear();
         }
+    }
+
+    /// Notes that the right process answers at this address. That holds until its current sessions end.
+    pub fn set_vetted(&self, address: SocketAddr) {
+        for link in self.shared.address(address).sessions.lock().iter() {
+            link.state.lock().is_vetted = true;
+        }
+    }
+
+    /// Calls through this handle are not sent if the vetted sessions have ended.
+    pub fn require_vetting(&mut self) {
+        self.needs_vetting = true;
+    }
+
+    #[must_use]
+    pub fn is_vetted(&self, address: SocketAddr) -> bool {
+        self.shared.address(address).sessions.lock().iter().any(|link| {
+            let state = link.state.lock();
+            state.alive && state.is_vetted
+        })
     }
 
     /// Calls a method with encoded arguments and returns the encoded response. Dropping the future cancels the call.
@@ -230,6 +252,10 @@ impl Pool {
     ) -> Result<Lease, CallError> {
         let busy = || CallError::Unreachable("session is busy: i/o timeout".to_owned());
         let mut lease = self.lease(address, deadline).await?;
+        if self.needs_vetting && !lease.link.state.lock().is_vetted && !self.is_vetted(address) {
+            return Err(CallError::Closed { never_sent: true });
+        }
+
         let room = Arc::clone(&lease.link.room).acquire_owned();
         let Ok(room) = timeout_at(deadline, room).await.map_err(|_| busy())? else {
             return Err(CallError::Closed { never_sent: true });
@@ -420,6 +446,8 @@ struct LinkState {
     alive: bool,
     /// Whether the session has delivered a response.
     proven: bool,
+    /// See [`Pool::set_vetted`].
+    is_vetted: bool,
     calls: usize,
     idle: Vec<Conversation>,
     /// Streams of cancelled calls.
@@ -438,6 +466,7 @@ impl Link {
             state: Mutex::new(LinkState {
                 alive: true,
                 proven: false,
+                is_vetted: false,
                 calls: 0,
                 idle: Vec::new(),
                 leaving: Vec::new(),

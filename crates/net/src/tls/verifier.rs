@@ -37,6 +37,7 @@ pub(super) enum Name {
     Any,
     /// The one that rustls was given for the connection.
     Dialled,
+    DialledOr(String),
     /// One that rustls cannot hold.
     Given(String),
 }
@@ -98,12 +99,16 @@ impl ServerCertVerifier for Verifier {
     ) -> Result<ServerCertVerified, Error> {
         let host = match &self.name {
             Name::Any => None,
-            Name::Dialled => Some(server_name.to_str()),
+            Name::Dialled | Name::DialledOr(_) => Some(server_name.to_str()),
             Name::Given(name) => Some(name.into()),
         };
-        let demand = Demand { purpose: Purpose::Server, host: host.as_deref(), now: seconds(now) };
+        let verify = |host: Option<&str>| {
+            self.roots.verify(end_entity, intermediates, Demand { purpose: Purpose::Server, host, now: seconds(now) })
+        };
 
-        self.roots.verify(end_entity, intermediates, demand).map_err(with_text)?;
+        if !matches!(&self.name, Name::DialledOr(other) if verify(Some(other)).is_ok()) {
+            verify(host.as_deref()).map_err(with_text)?;
+        }
         Ok(ServerCertVerified::assertion())
     }
 

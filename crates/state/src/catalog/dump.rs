@@ -61,6 +61,7 @@ pub(super) fn redact_nodes(nodes: &mut Vec<NodeInfo>, may: &dyn Authorizer) -> b
         let all = (info.services.len(), info.checks.len());
         info.services.retain(|service| may_read(&info.node, &service.service, may));
         info.checks.retain(|check| may_read(&info.node, &check.service_name, may));
+        crate::health::hide_secrets(&mut info.checks, may);
         let kept = may_read(&info.node, "", may);
         dropped |= !kept || all != (info.services.len(), info.checks.len());
         kept
@@ -171,9 +172,7 @@ impl Query for InternalServiceDump {
     }
 
     fn redact(&self, answer: &mut Self::Answer, may: &dyn Authorizer) -> bool {
-        let before = answer.len();
-        answer.retain(|row| row.is_readable(may));
-        answer.len() != before
+        crate::health::redact_instances(answer, may)
     }
 }
 

@@ -68,6 +68,7 @@ impl Query for InternalGatewayServiceDump {
             may_read_service(&row.gateway_service.service.name, may)
                 && node.is_none_or(|node| may.allows(Need::read(Resource::Node(node))))
         });
+        crate::health::hide_secrets(answer.iter_mut().flat_map(|row| &mut row.checks), may);
         answer.len() != before
     }
 }
@@ -103,6 +104,7 @@ impl Query for InternalServiceGateways {
     fn redact(&self, answer: &mut Self::Answer, may: &dyn Authorizer) -> bool {
         let before = answer.len();
         answer.retain(|row| may_read(&row.node.node, &row.service.service, may));
+        crate::health::hide_secrets(answer.iter_mut().flat_map(|row| &mut row.checks), may);
         answer.len() != before
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{CRITICAL, HealthCheck, PASSING};
-use crate::catalog::{Instance, Node, SERF_HEALTH, StringMap, fold};
+use crate::catalog::{Node, SERF_HEALTH, StringMap, fold};
 use crate::{Folded, State};
 
 /// The metadata that marks a node without an agent.
@@ -15,7 +15,6 @@ pub const NODE_KEY: &str = "external-node";
 const PROBE_KEY: &str = "external-probe";
 /// The check that has the result of the ping.
 const PROBE_ID: &str = "externalNodeHealth";
-const ESM: &str = "consul-esm";
 
 const INTERVAL_DEFAULT: Duration = Duration::from_secs(30);
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -24,7 +23,7 @@ const PING_INTERVAL: Duration = Duration::from_secs(10);
 /// How the cluster finds out the status of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Method {
-    /// HTTP, TCP or gRPC, at this interval.
+    /// HTTP, TCP, UDP, gRPC or H2PING, at this interval.
     Connect(Duration),
     Ping(Duration),
     Ttl(Duration),
@@ -40,7 +39,8 @@ impl Method {
     pub fn of(check: &HealthCheck, state: &State) -> Option<Method> {
         let (node, definition) =
             (state.catalog.node(&check.node).filter(|node| is_external(node, state))?, &check.definition);
-        if [&definition.http, &definition.tcp, &definition.grpc].iter().any(|target| !target.is_empty()) {
+        let targets = [&definition.http, &definition.tcp, &definition.udp, &definition.grpc, &definition.h2ping];
+        if targets.iter().any(|target| !target.is_empty()) {
             let interval = if definition.interval.0 > 0 { definition.interval.to_std() } else { INTERVAL_DEFAULT };
             Some(Method::Connect(interval.max(INTERVAL_MIN)))
         } else if definition.ttl.0 > 0 {
@@ -88,12 +88,12 @@ pub fn all(state: &State) -> impl Iterator<Item = (Arc<HealthCheck>, Method)> {
     checks.filter_map(|check| Method::of(&check, state).map(|method| (check, method)))
 }
 
-/// Whether an instance of consul-esm is alive. It may have any name, so this looks at every instance.
+/// Whether an instance of consul-esm is alive. Only its exact name counts, because ACLs protect nothing else.
 #[must_use]
-pub fn has_esm(state: &State) -> bool {
-    let is_esm =
-        |one: &&Arc<Instance>| one.service.service == ESM || says(one.service.meta.as_ref(), "external-source", ESM);
-    let rows = super::with_checks(state, state.catalog.instances().filter(is_esm));
+pub fn has_esm(state: &State, name: &str) -> bool {
+    let key = fold(name);
+    let rows = super::with_checks(state, state.catalog.instances_of(&key).filter(|one| one.service.service == name));
+
     // Without a check of its own, an entry that was left behind would count for ever.
     let mut checked = rows.iter().filter(|row| row.checks.iter().any(|check| check.check_id != SERF_HEALTH));
     checked.any(|row| row.checks.iter().all(|check| check.status != CRITICAL))

@@ -12,7 +12,9 @@ mod explain;
 pub mod external;
 pub(crate) mod filter;
 mod query;
+mod secrets;
 mod table;
+pub mod unsynced;
 mod write;
 
 use std::collections::BTreeMap;
@@ -26,6 +28,8 @@ pub(crate) use self::query::with_checks;
 pub use self::query::{
     ChecksInState, HealthFilter, HealthNodeChecks, HealthServiceChecks, HealthServiceNodes, StateQuery,
 };
+pub use self::secrets::hide_secrets;
+pub(crate) use self::secrets::{hide_headers, redact_instances};
 pub(crate) use self::table::Table;
 pub(crate) use self::write::{
     default_id, effective_id, prepare_check, put_check, remove_check, remove_checks_of, remove_checks_on,
@@ -141,6 +145,13 @@ pub struct Definition {
     pub session_name: String,
     #[serde(rename = "TTL", skip_serializing_if = "GoDuration::is_zero")]
     pub ttl: GoDuration,
+    /// The thresholds of an external check. Consul does not store them.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub success_before_passing: u32,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub failures_before_warning: u32,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub failures_before_critical: u32,
 }
 
 impl HealthCheck {
@@ -165,6 +176,11 @@ impl HealthCheck {
 }
 
 impl Definition {
+    #[must_use]
+    pub fn has_thresholds(&self) -> bool {
+        [self.success_before_passing, self.failures_before_warning, self.failures_before_critical] != [0; 3]
+    }
+
     /// The type of check that this defines, `""` if unknown.
     fn kind(&self) -> &'static str {
         let interval = self.interval.0 > 0;
@@ -185,7 +201,6 @@ impl Definition {
     }
 }
 
-#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes the field by reference")]
-fn is_zero(number: &u64) -> bool {
-    *number == 0
+fn is_zero<T: Copy + Into<u64>>(number: &T) -> bool {
+    (*number).into() == 0
 }

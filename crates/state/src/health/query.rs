@@ -232,9 +232,7 @@ impl Query for HealthServiceNodes {
     }
 
     fn redact(&self, answer: &mut Self::Answer, may: &dyn Authorizer) -> bool {
-        let before = answer.len();
-        answer.retain(|row| row.is_readable(may));
-        answer.len() != before
+        super::redact_instances(answer, may)
     }
 }
 
@@ -288,5 +286,6 @@ fn keep_by_node_meta(state: &State, seen: &mut ReadSet, wanted: &StringMap, chec
 fn keep_readable(checks: &mut Vec<Arc<HealthCheck>>, may: &dyn Authorizer) -> bool {
     let before = checks.len();
     checks.retain(|check| may_read(&check.node, &check.service_name, may));
+    super::hide_secrets(checks.iter_mut(), may);
     checks.len() != before
 }

@@ -225,7 +225,7 @@ impl Query for ServiceTopology {
         };
         let (before, is_readable) = (count(answer), |name: &String| may.allows(Need::read(Resource::Service(name))));
         for rows in [&mut answer.upstreams, &mut answer.downstreams] {
-            rows.retain(|row| row.is_readable(may));
+            crate::health::redact_instances(rows, may);
         }
         for sources in [&mut answer.upstream_sources, &mut answer.downstream_sources] {
             sources.retain(|name, _| is_readable(name));

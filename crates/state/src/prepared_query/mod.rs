@@ -548,13 +548,15 @@ fn select(
     });
     let mut found = lookup.run(state, seen)?;
     found.answer.retain(|instance| query.selects(instance));
+    // A captured token lends its right to discover, but not its right to see secrets.
+    if !query.token.is_empty() {
+        found.answer.iter_mut().flat_map(|row| &mut row.checks).for_each(crate::health::hide_headers);
+    }
     Ok(found)
 }
 
 fn keep_readable(executed: &mut Executed, may: &dyn Authorizer) -> bool {
-    let before = executed.nodes.len();
-    executed.nodes.retain(|instance| instance.is_readable(may));
-    executed.nodes.len() != before
+    crate::health::redact_instances(&mut executed.nodes, may)
 }
 
 /// If the source node is among this many nearest results, it is moved to the front.

@@ -8,7 +8,7 @@ use wire::footprint;
 
 use crate::Index;
 use crate::catalog::{CheckServiceNode, Node, NodeService, may_read};
-use crate::health::HealthCheck;
+use crate::health::{HealthCheck, hide_secrets};
 use crate::kv::{Entry, Key};
 
 /// The estimated cost of one allocation and the pointer to it.
@@ -84,6 +84,19 @@ impl Change {
     pub fn is_readable(&self, may: &dyn Authorizer) -> bool {
         let Names { node, service, .. } = self.names();
         self.key().map_or_else(|| may_read(node, service, may), |key| may.allows(Need::read(Resource::Key(key))))
+    }
+
+    /// The change as this token may see it, if it is readable.
+    #[must_use]
+    pub fn shown_to(mut self, may: &dyn Authorizer) -> Change {
+        match &mut self {
+            Change::Check(check) => hide_secrets([check], may),
+            Change::Instance(row) if row.checks.iter().any(|check| check.has_secrets_from(may)) => {
+                hide_secrets(&mut Arc::make_mut(row).checks, may);
+            }
+            _ => {}
+        }
+        self
     }
 
     /// An estimate of the memory of this change with its whole record.

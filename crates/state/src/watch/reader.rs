@@ -139,7 +139,7 @@ impl Reader {
         let (mut changes, mut bytes) = (Vec::new(), 0);
         for record in self.unsent.iter_mut().flatten().filter(|record| record.is_readable(may)) {
             bytes += record.bytes();
-            changes.push((self.cursor.index, record));
+            changes.push((self.cursor.index, record.shown_to(may)));
             if bytes >= BATCH_BYTES {
                 break;
             }
@@ -161,7 +161,7 @@ impl Reader {
                         return Err(Reset::Scope);
                     }
                     bytes += change.bytes();
-                    changes.push((commit.index, change.clone()));
+                    changes.push((commit.index, change.clone().shown_to(source.may)));
                 }
             }
             if bytes >= BATCH_BYTES {

@@ -30,8 +30,8 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (
         "cluster",
         &[
-            "go", "acl", "backup", "bridge", "ca", "discover", "disk", "doctor", "filter", "net", "replica", "server",
-            "state", "wire",
+            "go", "acl", "backup", "bridge", "ca", "discover", "disk", "doctor", "filter", "local", "net", "replica",
+            "server", "state", "wire",
         ],
     ),
     (

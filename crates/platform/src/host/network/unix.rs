@@ -18,6 +18,11 @@ pub fn resolv_conf() -> io::Result<Vec<u8>> {
     std::fs::read("/etc/resolv.conf")
 }
 
+/// The names that need no name server, in the format of hosts(5).
+pub fn hosts() -> io::Result<Vec<u8>> {
+    std::fs::read("/etc/hosts")
+}
+
 /// The addresses of all interfaces, interface by interface.
 #[must_use]
 pub fn interfaces() -> Vec<InterfaceAddress> {

@@ -14,6 +14,11 @@ pub fn host_name() -> String {
     name.ok().and_then(|name| name.into_string().ok()).unwrap_or_default()
 }
 
+pub fn hosts() -> io::Result<Vec<u8>> {
+    let windows = std::env::var_os("SystemRoot").ok_or(io::ErrorKind::NotFound)?;
+    std::fs::read(std::path::Path::new(&windows).join(r"System32\drivers\etc\hosts"))
+}
+
 pub fn resolv_conf() -> io::Result<Vec<u8>> {
     let adapters = ipconfig::get_adapters().map_err(io::Error::other)?;
     // An adapter without IPv6 name servers lists made-up ones in fec0::/10.

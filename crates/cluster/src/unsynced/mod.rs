@@ -1,0 +1,60 @@
+//! Takes failing instances out of discovery while their agent gossips, but cannot bring the catalog up to date.
+//!
+//! Such an agent sends the servers a notice on the gossip port. The leader asks it about its instances (`inquiry.rs`),
+//! and adds a check to each one that is worse than the catalog says. It keeps asking until no such check is left.
+//!
+//! Invariants: an answer changes only these added checks, and only on the node that was asked. It counts only with the
+//! random number of its question, which went to that node's address.
+//!
+//! Not here: the packets and timers (`agent`).
+
+mod inquiry;
+mod message;
+#[cfg(test)]
+mod tests;
+
+use acl::{AllowAll, Authorizer, Need, Resource};
+use doctor::facts::UnsyncedAgents;
+use state::Command;
+use state::txn::{Op, TxnRequest};
+use tokio::time::Instant;
+
+pub(crate) use self::inquiry::Inquiry;
+pub use self::message::{Answer, Message, OwnInstances, Question};
+use crate::LocalServer;
+
+/// How many agents `doctor` names.
+const NAMES_MAX: usize = 10;
+
+impl LocalServer {
+    /// The questions to send to this member of the gossip pool.
+    #[must_use]
+    pub fn question_agent(&self, node: &str, node_id: &str) -> Vec<Question> {
+        self.parts.unsynced.lock().ask(node, node_id, &self.state(), Instant::now(), rand::random)
+    }
+
+    /// Returns the write that follows from an answer. It may be dropped or fail, because the agent is asked again.
+    pub fn take_answer(&self, answer: &Answer) -> Option<impl Future<Output = ()> + use<>> {
+        let ops = self.parts.unsynced.lock().take(answer, Instant::now());
+        (!ops.is_empty()).then(|| self.clone().write_added_checks(ops))
+    }
+
+    async fn write_added_checks(self, ops: Vec<Op>) {
+        let node = ops.iter().find_map(|op| op.check.as_ref()).map(|op| op.check.node.clone());
+        let instances = ops.len();
+        let request = TxnRequest { datacenter: self.config().datacenter.clone(), ops, stamp: None };
+
+        match self.write(Command::Txn(request), &AllowAll).await {
+            Ok(_) => tracing::info!(target: "agent.server", node, instances, "applied a health report from gossip"),
+            Err(error) => tracing::debug!(target: "agent.server", node, %error, "cannot apply a health report"),
+        }
+    }
+
+    pub(crate) fn unsynced_agents(&self, may: &dyn Authorizer) -> UnsyncedAgents {
+        let inquiry = self.parts.unsynced.lock();
+        let all: Vec<_> = inquiry.lagging(Instant::now()).collect();
+
+        let visible = all.iter().filter(|node| may.allows(Need::read(Resource::Node(node))));
+        UnsyncedAgents { count: all.len(), names: visible.take(NAMES_MAX).map(|node| (*node).to_owned()).collect() }
+    }
+}

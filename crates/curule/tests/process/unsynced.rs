@@ -1,0 +1,146 @@
+//! An agent gossips, but cannot bring the catalog up to date.
+
+use conformance::{Agent, json};
+use nix::sys::signal::Signal;
+
+use crate::cluster_acl::{ACL, ROOT, token};
+use crate::commands::run;
+use crate::fixture::{Fixture, Member, settle, this};
+use crate::harness::{Home, WAIT_TIMEOUT, wait_until, wait_within};
+use crate::netns::{Node, in_own_network};
+use crate::upkeep::{Server, three_with};
+
+/// Gossip notices no failure during a test.
+const PATIENT: &str = "gossip_lan { suspicion_mult = 5000 } performance { raft_multiplier = 3 }";
+
+fn home_on(node: &Node, name: &str) -> Home {
+    let home = Home::bare().config(PATIENT).flag(format!("-node={name}"));
+    let data = format!("-data-dir={}", home.data_dir().display());
+    node.houses(home.flag(data))
+}
+
+fn client_on(node: &Node, servers: &[Server]) -> Member {
+    let home = home_on(node, "c1").flag(format!("-retry-join={}", servers[0].node.address()));
+    let agent = home.start_alone();
+    settle(servers.iter().map(|server| &server.process).chain([&agent]));
+    (home, agent)
+}
+
+/// Registers the instances `1`, `2` and `3` of `web`.
+fn register(agent: &Agent, secret: &str) {
+    for port in 1..=3 {
+        let service =
+            json!({"ID": port.to_string(), "Name": "web", "Port": port, "Check": {"TTL": "1h", "Status": "passing"}});
+        agent.put_json("/v1/agent/service/register", &service).header("X-Consul-Token", secret).status(200);
+    }
+}
+
+fn order(agent: &Agent, route: &str) {
+    agent.put(format!("/v1/agent/{route}"), "").header("X-Consul-Token", ROOT).status(200);
+}
+
+/// Waits until these instances pass, and the leader has added this many checks.
+#[track_caller]
+fn await_catalog(server: &Agent, passing: &str, added: usize) {
+    let read = |route: &str| server.get(format!("/v1/health/{route}")).header("X-Consul-Token", ROOT).json();
+    wait_within(3 * WAIT_TIMEOUT, &format!("{passing} pass, with {added} added checks"), || {
+        let rows = read("service/web?passing&stale");
+        let ids: String =
+            rows.as_array().into_iter().flatten().filter_map(|row| row["Service"]["ID"].as_str()).collect();
+        ids == passing && read("checks/web?stale").to_string().matches("_unsynced:").count() == added
+    });
+}
+
+/// The position of the server that the client on this node has called last.
+fn server_in_use(node: &Node, client: &Agent) -> usize {
+    client.get("/v1/kv/any?stale").send();
+    let sockets = node.run("ss -HOtni state established dport :8300");
+    let number_after = |line: &str, start: &str| {
+        line.rsplit_once(start).and_then(|(_, rest)| rest.split([' ', ':']).next()?.parse::<usize>().ok())
+    };
+
+    let newest = sockets.lines().min_by_key(|line| number_after(line, "lastsnd:")).expect("it has a connection");
+    number_after(newest, "10.7.0.").expect("a connection has a peer") - 1
+}
+
+#[test]
+fn failing_instances_leave_discovery_although_the_rpc_port_is_blocked() {
+    in_own_network("unsynced::failing_instances_leave_discovery_although_the_rpc_port_is_blocked", |net| {
+        let servers = three_with(net, PATIENT);
+        let node = net.node(4);
+        let (_home, client) = client_on(&node, &servers);
+        let server = &servers[0].process;
+        register(&client, "");
+        await_catalog(server, "123", 0);
+
+        node.block_rpc("10.7.0.0/24");
+        order(&client, "check/fail/service:1");
+        order(&client, "service/deregister/2");
+        await_catalog(server, "3", 2);
+        wait_until("doctor names it", || run(server, "", &["doctor"]).1.contains("are refused: 1, such as c1"));
+
+        order(&client, "check/pass/service:1");
+        await_catalog(server, "13", 1);
+        node.unblock_rpc();
+        await_catalog(server, "13", 0);
+    });
+}
+
+#[test]
+fn a_failure_is_reported_although_the_token_of_its_service_is_gone() {
+    let cluster = Fixture::servers(1).clients(1).config(ACL).start();
+    let server = &cluster.servers[0].1;
+    let client = &cluster.clients[0].1;
+    let secret = token(server, "web", r#"service "web" { policy = "write" }"#);
+    register(client, &secret);
+    await_catalog(server, "123", 0);
+
+    assert_eq!(run(server, ROOT, &["acl", "policy", "delete", "-name=web"]).0, 0);
+    order(client, "check/fail/service:2");
+    await_catalog(server, "13", 1);
+}
+
+#[test]
+fn a_result_goes_to_another_server_if_one_is_silent() {
+    in_own_network("unsynced::a_result_goes_to_another_server_if_one_is_silent", |net| {
+        let servers = three_with(net, PATIENT);
+        let node = net.node(4);
+        let (home, client) = client_on(&node, &servers);
+        register(&client, "");
+        await_catalog(&servers[0].process, "123", 0);
+
+        node.block_rpc(&format!("{}/32", servers[server_in_use(&node, &client)].node.address()));
+        order(&client, "check/fail/service:1");
+        home.logged("the server in use does not answer; trying another");
+        await_catalog(&servers[0].process, "23", 0);
+    });
+}
+
+#[test]
+fn a_wiped_server_that_leads_alone_gets_no_write() {
+    in_own_network("unsynced::a_wiped_server_that_leads_alone_gets_no_write", |net| {
+        let mut servers = three_with(net, PATIENT);
+        let node = net.node(4);
+        let (_home, client) = client_on(&node, &servers);
+
+        // The followers forward to its address too.
+        let used = server_in_use(&node, &client);
+        wait_until("the client's server leads", || {
+            let server = &servers[used].process;
+            let id = this(server)["Config"]["NodeID"].take();
+            server.post(format!("/v1/operator/raft/transfer-leader?id={}", id.as_str().unwrap()), "").send();
+            this(server)["Stats"]["raft"]["state"] == "Leader"
+        });
+
+        let lost = servers.remove(used);
+        client.signal(Signal::SIGSTOP);
+        lost.process.crash();
+        let wiped =
+            home_on(&lost.node, "wiped").flag("-server").flag("-bootstrap-expect=1").flag("-serf-lan-port=9301");
+        let stray = wiped.start();
+        client.signal(Signal::SIGCONT);
+
+        wait_until("the client writes", || client.put("/v1/kv/order", "1").send().code == 200);
+        stray.get("/v1/kv/order").status(404);
+    });
+}

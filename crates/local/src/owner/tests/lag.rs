@@ -1,0 +1,58 @@
+//! What an agent knows while the catalog lacks its changes.
+
+use serde_json::json;
+use state::{Command, Index};
+
+use super::{Input, Outcome, Rig, Status, beat, register, with_ttl};
+
+fn lag_after(rig: &mut Rig, seconds: u64) -> u64 {
+    rig.pass(seconds * 1000);
+    rig.owner.sample_lag(rig.now).as_secs()
+}
+
+#[test]
+fn the_lag_grows_until_the_catalog_has_the_change() {
+    let mut rig = Rig::new();
+    rig.ask(with_ttl("web"));
+    assert_eq!((lag_after(&mut rig, 5), rig.owner.awaits_servers()), (0, false));
+
+    rig.server_fault = Some(Some(Outcome::Denied));
+    rig.ask(beat("web-ttl", Status::Passing, ""));
+    assert_eq!([0, 2, 3].map(|seconds| lag_after(&mut rig, seconds)), [0, 2, 5]);
+
+    rig.server_fault = None;
+    rig.pass(600_000);
+    assert_eq!((lag_after(&mut rig, 1), rig.listed()), (0, "web web-ttl=passing".into()));
+}
+
+#[test]
+fn a_check_without_a_result_makes_no_instance_critical() {
+    let mut rig = Rig::new();
+    let probe = json!({"TCP": "db:1", "Interval": "1s"});
+    rig.ask(register(json!({"Name": "web", "Checks": [probe, probe]})));
+    let status = |rig: &Rig| rig.owner.local().known_statuses().next().unwrap().1;
+    assert_eq!(status(&rig), None);
+
+    let results = [(0, Status::Critical), (0, Status::Passing), (1, Status::Warning)].map(|(run, result)| {
+        rig.result(run, result);
+        status(&rig)
+    });
+    assert_eq!(results, [Some(Status::Critical), None, Some(Status::Warning)]);
+}
+
+#[test]
+fn a_check_that_the_leader_has_added_stays_until_the_catalog_has_the_truth() {
+    let mut rig = Rig::new();
+    rig.ask(with_ttl("web"));
+    let check = |id, status| json!({"Node": "n1", "CheckID": id, "ServiceID": "web", "Status": status});
+    let checks = [check("web-ttl", "passing"), check("_unsynced:web", "critical")];
+    let request = json!({"Node": "n1", "Address": "10.0.0.1", "SkipNodeUpdate": true, "Checks": checks});
+    rig.catalog.apply(Index(100), Command::Register(serde_json::from_value(request).unwrap()));
+
+    let listings = [(); 2].map(|()| {
+        rig.input(Input::CompareSoon);
+        rig.pass(10_000);
+        rig.listed()
+    });
+    assert_eq!(listings, ["web _unsynced:web=critical web-ttl=critical", "web web-ttl=critical"]);
+}
