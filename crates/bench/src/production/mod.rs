@@ -20,8 +20,8 @@ use crate::row::{HEADING, Row};
 use crate::subject::binary;
 use crate::watchers;
 
-const SCENARIOS: [&str; 9] =
-    ["requests", "tenfold", "rollout", "checks", "death", "proxies", "watchers", "external", "proxyless"];
+const SCENARIOS: [&str; 10] =
+    ["requests", "tenfold", "rollout", "checks", "hanging", "death", "proxies", "watchers", "external", "proxyless"];
 /// The peer does not run these.
 const ONLY_OURS: [&str; 2] = ["external", "proxyless"];
 
@@ -71,6 +71,7 @@ async fn measure(scenario: &str, binary: &Path) -> Result<Vec<Figure>> {
         "tenfold" => requests::growth(binary).await,
         "rollout" => rollout::run(binary).await,
         "checks" => checks::cost(binary).await,
+        "hanging" => checks::beside_hanging(binary).await,
         "proxies" => proxies::run(binary).await,
         "external" => external::run(binary).await,
         "proxyless" => proxyless::run(binary).await,
