@@ -184,6 +184,7 @@ targets! {
     gossip_packets: 13_000,
     gossip_snapshots: 20_000,
     gossip_streams: 5_000,
+    grpc_headers: 5_000,
     hcl_texts: 20_000,
     http_connections: 1_200,
     json_bodies: 6_000,
