@@ -53,6 +53,10 @@ class Gate:
         self._all = list(agents)
         self.admit_all()
 
+    @property
+    def is_closed(self) -> bool:
+        return self._is_closed
+
     def close(self) -> None:
         with self._changed:
             self._is_closed = True

@@ -181,6 +181,28 @@ class Healthy(Event):
 
 
 @dataclass(frozen=True)
+class Hidden(Event):
+    """The instance is dead, and each agent that will be asked for it has left it out."""
+
+    service: str
+    address: str
+
+
+@dataclass(frozen=True)
+class Revived(Event):
+    """The target of this instance's check is about to work again."""
+
+    address: str
+
+
+@dataclass(frozen=True)
+class Crowded(Event):
+    """This agent gets checks that hang. They are gone at the next recovery."""
+
+    checks: int
+
+
+@dataclass(frozen=True)
 class Redeployed(Event):
     """An instance gets another ID, and keeps its address and port."""
 

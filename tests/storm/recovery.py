@@ -44,6 +44,7 @@ def await_recovery(cluster: Cluster, dead: frozenset[str] = frozenset()) -> None
         revokes_tokens(patience, apis)
         patience.on_each(apis, has_valid_certificates)
         patience.on_each(apis, partial(hides, "web", dead))
+        patience.until(partial(has_no_unsynced_instances, first.api))
         patience.on_each((server.api for server in cluster.servers), partial(has_snapshot, last_index))
         find_everywhere(cluster, patience)
         cluster.gate.admit_only([])
@@ -119,6 +120,12 @@ def hides(service: str, dead: frozenset[str], api: Api) -> None:
     for mode in ("dns", "stale", "cached"):
         found = healthy(api, service, mode) & dead
         require(not found, f"{api.name}: the {mode} answer has the dead instances {sorted(found)}")
+
+
+def has_no_unsynced_instances(api: Api) -> None:
+    """The leader adds these checks while an agent cannot write to the catalog."""
+    left = [check["CheckID"] for check in api.get("health/state/any") if check["CheckID"].startswith("_unsynced:")]
+    require(not left, f"the catalog still has the checks {left}")
 
 
 def ends_instances(cluster: Cluster, patience: Patience, apis: Sequence[Api]) -> None:

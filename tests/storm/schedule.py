@@ -16,6 +16,8 @@ RECOVERY_SECONDS = 15
 # The share of the episodes that are operations, and of the clusters that grow from one server.
 OPERATIONS = 0.35
 GROWN = 0.5
+# The share of the episodes that are about health checks.
+HEALTH = 0.1
 # Every release survives these.
 DURING_UPGRADES = ("kill", "pause", "partition", "loss")
 # The variants that `single` takes, where the first one is too mild.
@@ -68,10 +70,16 @@ def plan(seed: int, seconds: float, kinds: Sequence[str], has_old_binary: bool =
     operator = random.Random(f"operator {seed}")
     shape = replace(shape, is_grown=operator.random() < GROWN)
     operations = [kind for kind in kinds if FAULTS[kind].is_operation]
-    accidents = [kind for kind in kinds if kind not in operations]
+
+    # So have the faults of health checks.
+    health = random.Random(f"health {seed}")
+    about_health = [kind for kind in kinds if FAULTS[kind].is_about_health]
+    accidents = [kind for kind in kinds if kind not in operations + about_health]
 
     while seconds > 0:
-        if operations and (operator.random() < OPERATIONS or not accidents):
+        if about_health and (health.random() < HEALTH or not operations + accidents):
+            episodes.append([_step(health, health.choice(about_health), 0)])
+        elif operations and (operator.random() < OPERATIONS or not accidents):
             episodes.append(_operation(operator, operations, accidents))
         else:
             episodes.append(_episode(rng, accidents))
@@ -82,6 +90,10 @@ def plan(seed: int, seconds: float, kinds: Sequence[str], has_old_binary: bool =
 def single(seed: int, kind: str) -> Schedule:
     """One kind of fault, on a server and then on a client agent. It lasts until `doctor` has named it."""
     fault = FAULTS[kind]
+    if fault.is_about_health:
+        # Each variant has another promise, and a server runs checks as a client agent does.
+        return Schedule(Shape(), None, [[Step(kind, "client", variant, 0, 4, seed)] for variant in fault.variants])
+
     targets = [fault.targets[0], *(target for target in fault.targets if target == "client")]
     variant = SEVERE.get(kind, fault.variants[0])
     shape = Shape(is_grown="founder" in targets)

@@ -12,7 +12,8 @@ pub(crate) const STEPS: usize = 3;
 
 const SCRIPT: [&str; 2] = ["-B", "tests/storm/storm.py"];
 /// Together they have lost, damaged and old data, full and failing disks, restores, `peers.json` and five servers.
-/// They also grow from one server, replace two, and correct a typo. `EACH_KIND` has the other operations.
+/// They also grow from one server, replace two, and correct a typo. `EACH_KIND` has the other operations,
+/// and the faults of health checks.
 const IN_CI: [&str; 3] = ["--seeds=19,21,121", "--seconds=90", "--parallel=3"];
 const EACH_KIND: [&str; 2] = ["--each", "--parallel=5"];
 

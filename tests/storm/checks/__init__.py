@@ -3,6 +3,7 @@
 from checks import (
     audit,
     bounds,
+    dead,
     durable,
     ended,
     equal,
@@ -29,6 +30,7 @@ CHECKS: tuple[Check, ...] = (
     locks,
     ended,
     lookups,
+    dead,
     heartbeats,
     external,
     audit,

@@ -27,6 +27,8 @@ class Fault:
     is_alone: ClassVar[bool] = False
     # An operator causes it. The schedule puts such episodes between the others.
     is_operation: ClassVar[bool] = False
+    # It gets in the way of health checks or their results. The schedule puts these between the others too.
+    is_about_health: ClassVar[bool] = False
     # Faults of one family do not meet in an episode.
     family: ClassVar[str] = ""
     # An agent that starts during this fault may exit with an error.

@@ -1,7 +1,9 @@
 """Faults of the network between the agents. The load comes from another address, and still reaches each of them."""
 
+import re
 import subprocess
 from collections.abc import Sequence
+from typing import Literal
 
 from agent import Agent
 from faults.fault import MINORITY, Fault
@@ -13,9 +15,19 @@ def between(senders: Sequence[Agent], receivers: Sequence[Agent]) -> str:
 
 
 def drop(table: str, matches: Sequence[str]) -> None:
-    rules = "".join(f"{match} drop\n" for match in matches)
+    filter_packets(table, [f"{match} drop" for match in matches])
+
+
+def filter_packets(table: str, lines: Sequence[str]) -> None:
+    rules = "".join(f"{line}\n" for line in lines)
     text = f"table ip {table} {{ chain input {{ type filter hook input priority 0;\n{rules}}}\n}}\n"
     subprocess.run(["nft", "-f", "-"], input=text, text=True, check=True)
+
+
+def counted(table: str, unit: Literal["packets", "bytes"]) -> list[int]:
+    """One number for each rule with a `counter`."""
+    text = subprocess.check_output(["nft", "list", "table", "ip", table], text=True)
+    return [int(number) for number in re.findall(rf"{unit} (\d+)", text)]
 
 
 def heal(table: str) -> None:

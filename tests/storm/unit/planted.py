@@ -5,6 +5,7 @@ from dataclasses import dataclass, replace
 from checks import (
     audit,
     bounds,
+    dead,
     durable,
     ended,
     equal,
@@ -31,6 +32,7 @@ from history import (
     Expired,
     Healthy,
     Heartbeat,
+    Hidden,
     Holder,
     Lease,
     Listed,
@@ -40,6 +42,7 @@ from history import (
     Read,
     Recovered,
     Redeployed,
+    Revived,
     Seen,
     Steady,
     Usage,
@@ -68,6 +71,8 @@ PAIR = Pair(at(1), ("1", "1"))
 HELD = [Lease(at(0), "x", 10), Lease(at(0), "y", 60), Acquire(at(1), "k", "x", 2)]
 HOLDER = Holder(at(2), "k", "x", 7, 50)
 REFUSED = Acquire(at(5, outcome="refused"), "k", "y", 2)
+WITHOUT_DEAD = Lookup(at(5), "web", "dns", ("b",), True, False)
+HIDDEN = Hidden(at(2), "web", "a")
 
 
 def too_much(resource):
@@ -105,6 +110,17 @@ PLANTED = {
         right=Usage(at(5), "threads", 1),
         wrong=Crash(at(5), "SIGSEGV"),
         idle=[[Usage(at(5), "disk", 1)]],
+    ),
+    dead.LOOKUPS: Planted(
+        before=[Revived(at(1), "a"), HIDDEN, Revived(at(3), "b"), Revived(at(9), "a")],
+        right=WITHOUT_DEAD,
+        wrong=replace(WITHOUT_DEAD, addresses=("a", "b")),
+        idle=[
+            [replace(WITHOUT_DEAD, call=UNKNOWN)],
+            [replace(WITHOUT_DEAD, call=at(2))],
+            [replace(WITHOUT_DEAD, service="db")],
+            [Revived(at(5), "a"), WITHOUT_DEAD],
+        ],
     ),
     durable.LISTINGS: Planted(
         before=[Entered(at(1), 1)],

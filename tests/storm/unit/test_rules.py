@@ -7,12 +7,12 @@ from types import SimpleNamespace
 
 import checks
 from api import Problem
-from checks import audit, external, restores, watches
+from checks import audit, dead, external, restores, watches
 from checks.report import Report
 from checks.rule import Rule
 from history import Audited, History, Markers, OldRelease
 from run import has_had_load
-from unit.planted import PLANTED, RESTORE, UNKNOWN
+from unit.planted import HIDDEN, PLANTED, RESTORE, UNKNOWN
 from unit.test_checks import at
 
 NO_CHECKS = {"order", "report", "rule"}
@@ -70,7 +70,7 @@ class Cases(unittest.TestCase):
 class Minimums(unittest.TestCase):
     def test_run_waits_for_each_rule(self):
         with self.assertRaises(Problem) as raised:
-            has_had_load(SimpleNamespace(history=History([RESTORE])))
+            has_had_load(SimpleNamespace(history=History([RESTORE, HIDDEN])))
 
         for rule in CHECK_OF:
             self.assertIn(f"0 {rule.cases} (needs {rule.minimum})", str(raised.exception))
@@ -82,10 +82,10 @@ class Minimums(unittest.TestCase):
 
     def test_only_these_rules_may_not_apply(self):
         interrupted = replace(RESTORE, call=UNKNOWN)
-        self.assertEqual(exempt(RESTORE, OldRelease(at(0))), {audit.REQUESTS, external.STATUSES})
-        self.assertEqual(exempt(), {restores.OUTCOMES, watches.AFTER_RESTORE})
+        self.assertEqual(exempt(RESTORE, HIDDEN, OldRelease(at(0))), {audit.REQUESTS, external.STATUSES})
+        self.assertEqual(exempt(), {restores.OUTCOMES, watches.AFTER_RESTORE, dead.LOOKUPS})
         self.assertEqual(exempt(interrupted), exempt())
-        self.assertEqual(exempt(interrupted, Markers(at(6), ())), {restores.OUTCOMES})
+        self.assertEqual(exempt(interrupted, HIDDEN, Markers(at(6), ())), {restores.OUTCOMES})
 
     def test_rule_that_does_not_apply_says_why(self):
         report = Report(restores, History())

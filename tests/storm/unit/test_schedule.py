@@ -1,7 +1,7 @@
 import unittest
 
 from faults import FAULTS
-from schedule import plan
+from schedule import plan, single
 
 EPISODES = [episode for seed in range(200) for episode in plan(seed, 300, list(FAULTS)).episodes]
 
@@ -19,10 +19,20 @@ class Schedules(unittest.TestCase):
         self.assertEqual({step.fault for episode in plan(1, 300, ["kill"]).episodes for step in episode}, {"kill"})
 
     def test_operations_change_no_other_episode(self) -> None:
-        accidents = [name for name, fault in FAULTS.items() if not fault.is_operation]
+        accidents = [name for name, fault in FAULTS.items() if not fault.is_operation and not fault.is_about_health]
         mixed = [episode for episode in plan(7, 600, list(FAULTS)).episodes if episode[0].fault in accidents]
         self.assertTrue(mixed)
         self.assertEqual(mixed, plan(7, 600, accidents).episodes[: len(mixed)])
+
+    def test_faults_of_health_checks_change_no_other_episode(self):
+        others = [name for name, fault in FAULTS.items() if not fault.is_about_health]
+        episodes = plan(7, 2000, list(FAULTS)).episodes
+        kept = [episode for episode in episodes if episode[0].fault in others]
+        self.assertLess(len(kept), len(episodes))
+        self.assertEqual(kept, plan(7, 2000, others).episodes[: len(kept)])
+
+    def test_rpc_port_alone_is_blocked_in_both_ways(self):
+        self.assertEqual([step.variant for [step] in single(1, "blocked-rpc").episodes], ["all-servers", "one-server"])
 
     def test_some_faults_overlap_no_others(self) -> None:
         for episode in EPISODES:
