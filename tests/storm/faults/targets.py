@@ -21,6 +21,8 @@ CHECKS_OF_A_SERVICE = 50
 INTERVAL = 2
 # The fault has taken effect when this many of the agent's own checks hang.
 HANGING_MIN = 250
+# A busy agent repeats a run that has timed out, for up to 30 s.
+VICTIM_LIMIT = 45
 
 
 class Crowd(Fault):
@@ -67,7 +69,7 @@ class Crowd(Fault):
         self.service.expect_hidden(self.dying, f"dead instances leave discovery during `{self.name}`")
 
     def verify(self) -> None:
-        self.service.expect_hidden(self.victims, "instances whose checks hang leave discovery")
+        self.service.expect_hidden(self.victims, "instances whose checks hang leave discovery", VICTIM_LIMIT)
         self.service.revive(self.dying)
         self.service.expect_shown(self.dying, f"recovered instances return during `{self.name}`")
         self.service.demand(self.dying)
