@@ -11,7 +11,7 @@ from history import say
 TABLE = "BlockedRpc"
 # Far more than an agent without load sends meanwhile.
 MARKER_BYTES = 50_000
-# An agent that waits for its connection's keep-alive needs 40 s.
+# The check runs each second, and the agent tries another server after one more.
 OTHER_SERVER_LIMIT = 10
 
 
