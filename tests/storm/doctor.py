@@ -10,8 +10,8 @@ from cluster import Cluster
 
 PATH = "operator/doctor"
 TIMEOUT = 20
-# `checks_late` lasts up to 60 s. A client agent takes it out of gossip at its next round, up to 45 s later.
-SILENT_AFTER = 120
+# A client agent takes its findings out of gossip at its next round.
+SILENT_AFTER = 90
 
 
 def report(agent: Agent) -> Any:
