@@ -15,6 +15,7 @@ mod need;
 mod recording;
 pub mod rules;
 pub mod secret;
+mod unresolved;
 
 pub use fingerprint::Fingerprint;
 pub use grants::{Because, DefaultPolicy, Explanation, Grants, Named, TokenAuthorizer, prefixes};
@@ -22,6 +23,7 @@ pub use need::{Access, Denied, Need, Resource};
 pub use recording::{Reads, record};
 pub use rules::Rules;
 pub use secret::Secret;
+pub use unresolved::UnresolvedToken;
 
 /// Makes authorization decisions for one token.
 pub trait Authorizer: Send + Sync {
@@ -60,6 +62,11 @@ pub trait Authorizer: Send + Sync {
 
     /// Whether the token was unknown here when it was looked up. Other servers may know it, and so may this one by now.
     fn is_undecided(&self) -> bool {
+        false
+    }
+
+    /// Whether this is that token, and may go on with what it began because no server can be asked about it.
+    fn stands_for(&self, _earlier: &str) -> bool {
         false
     }
 

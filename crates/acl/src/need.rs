@@ -150,9 +150,6 @@ impl<'a> Need<'a> {
     }
 }
 
-/// Compat: the accessor ID of a token that no server could be asked about.
-const UNRESOLVED_ACCESSOR: &str = "primary-dc-down";
-
 /// A permission error, worded like Consul's (HTTP 403).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Denied {
@@ -175,7 +172,7 @@ impl Denied {
         if accessor.is_none() {
             text.push_str(". The anonymous token is used implicitly when a request does not specify a token.");
         }
-        if accessor == Some(UNRESOLVED_ACCESSOR) {
+        if accessor == Some(crate::unresolved::UNRESOLVED_ACCESSOR) {
             text.push_str(
                 ". No server could resolve the token, so acl.down_policy applies. \
                  To inspect or reload an agent, use its recovery token (acl.tokens.agent_recovery).",

@@ -9,7 +9,6 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use cluster::outage::Outage;
 use cluster::{Cluster, Servers};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -54,7 +53,7 @@ async fn probe(cluster: &Cluster, servers: &Servers, moves: &watch::Sender<()>) 
     loop {
         sleep(INTERVAL).await;
         // The agent probes all servers itself during an outage.
-        if cluster.outage().is_some_and(Outage::is_on) {
+        if cluster.is_in_outage() {
             continue;
         }
 

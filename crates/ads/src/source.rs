@@ -11,7 +11,6 @@ use std::time::Duration;
 use acl::{AllowAll, Authorizer, Secret};
 use agent::{Agent, LeafRequest, LeafSubject, Watched};
 use cluster::follow::{Failure, Follow};
-use cluster::outage::Outage;
 use cluster::rpc::RpcQuery;
 use cluster::{Backoff, Cluster, Error, LocalServer};
 use futures_util::future::BoxFuture;
@@ -281,9 +280,9 @@ impl Source {
             async move {
                 let (cluster, may) = self.cluster().await?;
                 // A client gives up on its first response after 15 s.
-                let cluster = if cluster.outage().is_some_and(Outage::is_on) { cluster.prompt() } else { cluster };
+                let cluster = if cluster.is_in_outage() { cluster.prompt() } else { cluster };
                 let read = cluster::Read { query: &query, options: &options, may: &may, key: None };
-                let mut found = match cluster.read_for_client(&read, None).await {
+                let mut found = match cluster.read_for_client(&read, cluster::Leeway::default()).await {
                     Ok(found) => found.answer.decoded(&query)?.of::<Q>(),
                     Err(error) => return Ok((Index(0), (known(self.without_feature(error)?), None))),
                 };

@@ -88,6 +88,9 @@ impl Agent {
             let all = members.iter().filter(|member| consul::server(member).is_some());
             names.extend(all.filter_map(|server| Identity::read(&server.tags).cluster).map(|id| id.to_string()));
             self.cluster().versions().follow(&members.iter().filter_map(advertised).collect::<Vec<_>>());
+            if let Some((answers, id)) = self.cluster().client_answers().zip(choice.allegiance.cluster) {
+                answers.handle(answers::Input::Cluster(id.to_string()));
+            }
             servers.follow(known);
             self.note_servers_up(&mut up, names);
             tokio::select! {

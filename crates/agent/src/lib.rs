@@ -189,7 +189,7 @@ impl Agent {
     /// Stops all tasks, and syncs the files. Registrations stay in the catalog.
     pub async fn stop(&self) {
         self.shared.stop.send_replace(true);
-        let _ = tokio::time::timeout(CLOSE_WAIT, self.save_answers()).await;
+        let _ = tokio::time::timeout(CLOSE_WAIT, self.save_answers(true)).await;
         if let Some(writer) = &self.shared.writer {
             let closed = async {
                 // The owner ends first, so that it gives the writer no more work.

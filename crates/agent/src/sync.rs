@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use acl::Authorizer;
 use cluster::Error;
-use cluster::outage::Outage;
 use futures_util::future::OptionFuture;
 use local::Source;
 use local::owner::Input;
@@ -37,7 +36,7 @@ pub(crate) async fn run(agent: Agent) {
                 () = agent.shared.compare.notified() => Input::CompareSoon,
                 () = agent.shared.server_up.notified() => Input::ServerUp,
                 // The servers may have restarted without their data before gossip noticed that they were down.
-                Some(()) = OptionFuture::from(agent.cluster().outage().map(Outage::ended)) => Input::ServerUp,
+                Some(()) = OptionFuture::from(agent.cluster().offline_answers().map(|own| own.ended.notified())) => Input::ServerUp,
                 () = touched(restore.as_ref()) => {
                     // A snapshot was restored: our writes may be gone, and the catalog may hold outdated records.
                     restore = agent.cluster().watch_restore();

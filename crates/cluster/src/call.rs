@@ -12,6 +12,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use acl::Authorizer;
+use answers::Input;
 use futures_util::FutureExt as _;
 use futures_util::future::{Either, OptionFuture};
 use metrics::counter;
@@ -19,6 +20,7 @@ use server::ReadMode;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+use crate::client::token_digest;
 use crate::handle::{Caller, Role};
 use crate::route::{Patience, Plan, Router, Step, Target, View, blames_server};
 use crate::rpc::RpcClient;
@@ -147,24 +149,33 @@ impl Cluster {
                     if matches!(path, Path::Client(_)) {
                         counter!("consul.client.rpc.failed").increment(1);
                     }
-                    if let Some(outage) = self.outage().filter(|_| error.is_unknown_token()) {
-                        outage.forget_token(may.secret());
-                    }
+                    self.note_end(request, Some(&error));
                     return Err(error);
                 }
             };
             match result {
                 Ok(answer) => {
-                    if let Some(outage) = self.outage().filter(|_| request.spec.needs_leader(request.mode)) {
-                        outage.note_leader();
-                        if request.spec.may_change_discovery() {
-                            outage.note_write();
-                        }
-                    }
+                    self.note_end(request, None);
                     return Ok(answer);
                 }
                 Err(error) => router.failed(target, error, began.elapsed()),
             }
+        }
+    }
+
+    /// Tells a client agent's answers what a request has shown. A write that has failed may still have been executed.
+    fn note_end(&self, request: Request<'_>, error: Option<&Error>) {
+        let Some(answers) = self.offline_answers() else { return };
+        if request.spec.may_change_discovery() {
+            answers.handle(Input::Wrote);
+        }
+
+        match error {
+            None if request.spec.needs_leader(request.mode) => answers.handle(Input::ReachedLeader),
+            Some(error) if error.is_unknown_token() => {
+                answers.handle(Input::UnknownToken(token_digest(request.may.secret())))
+            }
+            _ => {}
         }
     }
 

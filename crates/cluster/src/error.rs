@@ -165,6 +165,12 @@ impl Error {
         Error::Interrupted(format!("{FORWARDED}{ABANDONED}"))
     }
 
+    /// The error of a lookup that a client agent could only answer with nothing.
+    #[must_use]
+    pub fn cannot_know() -> Error {
+        Error::Unreachable("no leader can be reached, and this agent knows no current instance".to_owned())
+    }
+
     pub fn other(error: impl ToString) -> Error {
         Error::Other(error.to_string())
     }

@@ -175,13 +175,13 @@ impl LocalServer {
 
     /// Boxed, so that other requests do not keep room for it.
     fn look_up<'a>(&'a self, token: &'a Secret) -> BoxFuture<'a, Option<RemoteToken>> {
-        Box::pin(async { self.parts.federation.settings.lookups.resolve(&Primary(self), token).await.ok() })
+        Box::pin(async { self.parts.federation.settings.lookups.resolve(&Primary(self.clone()), token).await.ok() })
     }
 
     /// A token with its policies and roles, from the primary datacenter if it is not stored here.
     pub(crate) async fn expanded_token(&self, token: &Secret) -> Result<TokenAnswer, Error> {
         if self.remote_primary().is_some() && !self.has_token(token) {
-            return Box::pin(lookup::fetch_token(&Primary(self), token)).await;
+            return Box::pin(lookup::fetch_token(&Primary(self.clone()), token)).await;
         }
         let secret = if token.is_empty() { state::acl::ANONYMOUS_SECRET } else { token.expose() };
         let query = TokenRead { token_id: secret.to_owned(), token_id_type: "secret".to_owned(), expanded: true };
@@ -205,9 +205,10 @@ impl LocalServer {
 }
 
 /// Looks up tokens in the primary datacenter.
-struct Primary<'a>(&'a LocalServer);
+#[derive(Clone)]
+struct Primary(LocalServer);
 
-impl Primary<'_> {
+impl Primary {
     /// Prefers a server that has a leader. Another one may be cut off, and still have a deleted token. Its answer
     /// counts only if there is no better one, so that tokens work while the primary holds an election.
     async fn ask_connected(
@@ -238,7 +239,7 @@ impl Primary<'_> {
     }
 }
 
-impl Source for Primary<'_> {
+impl Source for Primary {
     fn datacenter(&self) -> &str {
         // Policies can be scoped to datacenters, so resolve the token for the datacenter where it is used.
         &self.0.config().datacenter

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use acl::{AllowAll, Authorizer, ForwardedToken, Secret};
+use answers::{Answers, Input};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use server::{QueryMeta, ReadMode, Registration, ResponseCache};
@@ -19,16 +20,12 @@ use state::session::Session;
 use state::{Command, Outcome, ReadSet, State, Topic};
 
 use crate::audit::{self, Object};
-use crate::cache::ReadCache;
 use crate::call::{Attempt, Request};
-use crate::held::Store;
 use crate::limits::CallLimits;
 use crate::lookup::{Source, TokenCache};
-use crate::outage::Outage;
-use crate::reuse::Reuse;
 use crate::rpc::{self, Fields, RpcClient};
 use crate::versions::{ServerVersions, Version};
-use crate::{Error, LocalServer, MethodSpec, Servers};
+use crate::{ClientAnswers, Error, LocalServer, MethodSpec, Offline, Servers};
 
 /// Where commands and queries go.
 #[derive(Clone)]
@@ -52,19 +49,10 @@ pub(crate) enum Role {
         servers: Servers,
         tokens: TokenCache,
         /// `None` for another datacenter, whose responses are not held.
-        holdings: Option<Arc<Holdings>>,
+        answers: Option<Arc<ClientAnswers>>,
     },
     /// This agent is a server, and requests are for another datacenter.
     OtherDatacenter(LocalServer),
-}
-
-/// The store of a client agent's responses, and its users.
-pub(crate) struct Holdings {
-    pub store: Store,
-    pub cache: ReadCache,
-    pub reuse: Reuse,
-    /// `None` if the agent does not answer without servers.
-    pub outage: Option<Outage>,
 }
 
 /// Where requests come from. This decides which rate limits apply.
@@ -100,13 +88,13 @@ impl Cluster {
 
     /// The handle of a client agent.
     #[must_use]
-    pub fn remote(client: RpcClient, servers: Servers, tokens: TokenCache, answers_offline: bool) -> Self {
-        let store = Store::default();
-        let outage = answers_offline.then(|| Outage::new(store.clone(), &client.datacenter));
-        let holdings =
-            Holdings { cache: ReadCache::new(store.clone()), reuse: Reuse::new(store.clone()), outage, store };
-        let role = Role::Client { servers, tokens, holdings: Some(Arc::new(holdings)) };
-        Cluster { client, role, caller: Caller::Agent, is_prompt: false, is_quiet: false, is_urgent: false }
+    pub fn remote(client: RpcClient, servers: Servers, tokens: TokenCache, offline: Offline) -> Self {
+        let role = Role::Client { servers: servers.clone(), tokens: tokens.clone(), answers: None };
+        let route =
+            Cluster { client, role, caller: Caller::Agent, is_prompt: false, is_quiet: false, is_urgent: false };
+
+        let answers = Some(ClientAnswers::new(route.clone(), offline, tokens.denies_while_down()));
+        Cluster { role: Role::Client { servers, tokens, answers }, ..route }
     }
 
     /// A handle for the given datacenter. An unknown datacenter is only detected when a request is made.
@@ -118,7 +106,7 @@ impl Cluster {
         let role = match &self.role {
             // Servers forward requests for other datacenters.
             Role::Client { servers, tokens, .. } => {
-                Role::Client { servers: servers.clone(), tokens: tokens.clone(), holdings: None }
+                Role::Client { servers: servers.clone(), tokens: tokens.clone(), answers: None }
             }
             Role::OtherDatacenter(server) if server.config().datacenter == datacenter => Role::Server(server.clone()),
             Role::Server(server) | Role::OtherDatacenter(server) => Role::OtherDatacenter(server.clone()),
@@ -206,17 +194,24 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn holdings(&self) -> Option<&Holdings> {
+    #[must_use]
+    pub fn client_answers(&self) -> Option<&Arc<ClientAnswers>> {
         match &self.role {
-            Role::Client { holdings, .. } => holdings.as_deref(),
+            Role::Client { answers, .. } => answers.as_ref(),
             Role::Server(_) | Role::OtherDatacenter(_) => None,
         }
     }
 
-    /// What a client agent needs to answer without its servers, unless that is turned off.
+    /// The same, unless this agent does not answer without servers.
     #[must_use]
-    pub fn outage(&self) -> Option<&Outage> {
-        self.holdings()?.outage.as_ref()
+    pub fn offline_answers(&self) -> Option<&Arc<ClientAnswers>> {
+        self.client_answers().filter(|answers| answers.offline != Offline::Never)
+    }
+
+    /// Whether this client agent has found that it reaches no leader.
+    #[must_use]
+    pub fn is_in_outage(&self) -> bool {
+        self.offline_answers().is_some_and(|answers| answers.look(Answers::is_down))
     }
 
     #[must_use]
@@ -273,7 +268,7 @@ impl Cluster {
     #[must_use]
     pub fn answers_without_servers(&self) -> bool {
         let Role::Client { tokens, .. } = &self.role else { return false };
-        self.outage().is_some_and(Outage::has_answers) && tokens.require_access_while_down().is_ok()
+        self.offline_answers().is_some_and(|answers| answers.look(Answers::has_answers)) && !tokens.denies_while_down()
     }
 
     /// How many servers are known.
@@ -308,6 +303,12 @@ impl Cluster {
     }
 
     pub fn set_call_limits(&self, limits: CallLimits) {
+        if let Some(answers) = self.client_answers() {
+            let interval = |per_second: f64| Duration::from_secs_f64(per_second.recip().clamp(1e-9, 1e9));
+            answers.handle(Input::RefreshRate(
+                limits.cache_refresh.map(|rate| (interval(rate.per_second), rate.burst as u32)),
+            ));
+        }
         self.client.limiter.configure(limits);
     }
 

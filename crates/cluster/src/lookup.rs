@@ -2,20 +2,22 @@
 //! primary. Results are cached, and `acl.down_policy` applies if no server responds.
 //!
 //! Invariants: a token that a server does not know grants nothing, whatever was cached; cached responses older than
-//! `acl.token_ttl` are used only while no server answers, and only if the down policy allows it; a cached token is
-//! refused from its expiration time on, under every down policy.
+//! `acl.token_ttl` are used only while no server answers in time, and only if the down policy allows it; a cached token
+//! is refused from its expiration time on, under every down policy. One token has one fetch under way.
 
 mod fetch;
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use acl::{AllowAll, Authorizer, DefaultPolicy, Denied, ForwardedToken, Grants, Secret, TokenAuthorizer};
+use acl::{AllowAll, Authorizer, DefaultPolicy, Denied, ForwardedToken, Secret, UnresolvedToken};
+use futures_util::FutureExt as _;
+use futures_util::future::{BoxFuture, Shared};
+use lru::LruCache;
 use parking_lot::Mutex;
 use state::acl::{Policy, Resolved, Token, TokenAnswer};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 use wire::time::GoTime;
 
 pub(crate) use self::fetch::fetch_token;
@@ -23,8 +25,12 @@ use crate::rpc::Fields;
 use crate::{Error, MethodSpec};
 use server::{RemoteToken, TOKENS};
 
-/// How many tokens are cached. When the cache is full, it is cleared.
-const CACHED_TOKENS_MAX: usize = 4096;
+/// How many tokens are cached, and how many are fetched in the background.
+const TOKENS_MAX: usize = 4096;
+/// How long a request waits for a fetch, if it can do without.
+const PATIENCE: Duration = Duration::from_secs(1);
+/// For this long after a failed fetch, the servers count as down, unless they answer.
+const FAILURE_MEMORY: Duration = Duration::from_secs(120);
 
 /// The behavior when no server responds (`acl.down_policy`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -34,6 +40,8 @@ pub enum DownPolicy {
     /// Use the cached result regardless of its age, or the default policy if there is none.
     #[default]
     ExtendCache,
+    /// The same, but a request with a cached token never waits.
+    AsyncCache,
 }
 
 /// ACL settings for remote token resolution.
@@ -48,7 +56,7 @@ pub struct LookupSettings {
 }
 
 /// Where tokens are looked up.
-pub trait Source: Sync {
+pub trait Source: Clone + Send + Sync + 'static {
     /// The datacenter in which the permissions are needed.
     fn datacenter(&self) -> &str;
     /// Calls a method that only reads. Must fail fast, so that the caller can fall back to the cache.
@@ -67,9 +75,24 @@ pub trait Source: Sync {
 #[derive(Clone, Default)]
 pub struct TokenCache {
     settings: LookupSettings,
-    kept: Arc<Mutex<HashMap<Box<str>, CachedToken>>>,
-    /// The next permissions version number.
-    next: Arc<AtomicU64>,
+    lookups: Arc<Mutex<Lookups>>,
+}
+
+type Fetch = Shared<BoxFuture<'static, Result<LookupResult, Error>>>;
+
+struct Lookups {
+    kept: LruCache<Box<str>, CachedToken>,
+    /// Each with its start.
+    fetches: HashMap<Box<str>, (Instant, Fetch)>,
+    failed_at: Option<Instant>,
+    /// The last permissions version number.
+    number: u64,
+}
+
+impl Default for Lookups {
+    fn default() -> Self {
+        Lookups { kept: LruCache::unbounded(), fetches: HashMap::new(), failed_at: None, number: 0 }
+    }
 }
 
 #[derive(Clone)]
@@ -88,8 +111,9 @@ impl CachedToken {
 }
 
 /// The result of looking up a token.
+#[derive(Clone)]
 enum LookupResult {
-    /// A result younger than `acl.token_ttl`.
+    /// A result younger than `acl.token_ttl`, or one that is being fetched again.
     Fresh(CachedToken),
     /// No server answers. The last cached response, if any.
     Down(Option<CachedToken>),
@@ -112,6 +136,7 @@ impl TokenCache {
             DownPolicy::Allow => "allow",
             DownPolicy::Deny => "deny",
             DownPolicy::ExtendCache => "extend-cache",
+            DownPolicy::AsyncCache => "async-cache",
         };
         (if self.settings.default == DefaultPolicy::Allow { "allow" } else { "deny" }, down)
     }
@@ -128,7 +153,7 @@ impl TokenCache {
 
     /// Whether this token can be resolved without asking a server.
     pub(crate) fn is_fresh(&self, token: &Secret) -> bool {
-        self.kept.lock().get(token.expose()).is_some_and(|known| Instant::now() < known.until)
+        self.lookups.lock().kept.peek(token.expose()).is_some_and(|known| Instant::now() < known.until)
     }
 
     /// An authorizer that passes the token on to a server.
@@ -158,23 +183,23 @@ impl TokenCache {
         })
     }
 
-    /// A number that changes with the token's permissions. Fails for unknown tokens, and for all tokens if the down
+    /// A number that changes with the token's permissions, if they are known. Fails for unknown tokens, and for all tokens if the down
     /// policy denies them.
     pub async fn rights(&self, cluster: &impl Source, token: Option<&Secret>) -> Result<Option<u64>, Error> {
-        let Some(token) = token.filter(|_| self.settings.enabled) else { return Ok(None) };
+        let Some(token) = token.filter(|_| self.settings.enabled) else { return Ok(Some(0)) };
         match self.look_up(cluster, token).await? {
             LookupResult::Fresh(known) => Ok(Some(known.number)),
-            LookupResult::Down(known) => self.require_access_while_down().map(|()| known.map(|known| known.number)),
+            LookupResult::Down(_) if self.denies_while_down() => Err(denied_while_down()),
+            LookupResult::Down(known) => Ok(known.map(|known| known.number)),
         }
     }
 
-    /// Fails if the down policy denies all tokens.
-    pub(crate) fn require_access_while_down(&self) -> Result<(), Error> {
-        if self.settings.enabled && self.settings.down == DownPolicy::Deny {
-            let reason = "Permission denied: no server can be asked about the token (acl.down_policy)";
-            return Err(state::Error::from(Denied::quoted(reason.to_owned())).into());
-        }
-        Ok(())
+    pub(crate) fn denies_while_down(&self) -> bool {
+        self.settings.enabled && self.settings.down == DownPolicy::Deny
+    }
+
+    fn extends(&self) -> bool {
+        matches!(self.settings.down, DownPolicy::ExtendCache | DownPolicy::AsyncCache)
     }
 
     async fn look_up(&self, cluster: &impl Source, token: &Secret) -> Result<LookupResult, Error> {
@@ -190,62 +215,86 @@ impl TokenCache {
     }
 
     async fn cached_or_fetched(&self, cluster: &impl Source, token: &Secret) -> Result<LookupResult, Error> {
-        let known = self.kept.lock().get(token.expose()).cloned();
+        let known = self.lookups.lock().kept.get(token.expose()).cloned();
         if let Some(known) = known.as_ref().filter(|known| Instant::now() < known.until) {
             TOKENS.hits.increment(1);
             return Ok(LookupResult::Fresh(known.clone()));
         }
         TOKENS.misses.increment(1);
-        match self.ask(cluster, token).await {
+
+        let is_failing = self.lookups.lock().failed_at.is_some_and(|at| at.elapsed() < FAILURE_MEMORY);
+        let (began, fetch) = self.fetch(cluster, token);
+        let otherwise = match (known, self.settings.down) {
+            (Some(known), DownPolicy::AsyncCache) => return Ok(LookupResult::Fresh(known)),
+            (Some(known), DownPolicy::ExtendCache) if is_failing => return Ok(LookupResult::Fresh(known)),
+            (Some(known), DownPolicy::ExtendCache | DownPolicy::Allow) => LookupResult::Fresh(known),
+            // Slow servers must not make a token gain anything.
+            (None, _) if is_failing && self.extends() && self.settings.default == DefaultPolicy::Deny => {
+                LookupResult::Down(None)
+            }
+            _ => return fetch.await,
+        };
+        timeout_at(began + PATIENCE, fetch).await.unwrap_or(Ok(otherwise))
+    }
+
+    /// Starts a fetch in the background, unless one is under way.
+    fn fetch(&self, cluster: &impl Source, token: &Secret) -> (Instant, Fetch) {
+        let mut lookups = self.lookups.lock();
+        if let Some(running) = lookups.fetches.get(token.expose()) {
+            return running.clone();
+        }
+
+        let fetch = self.clone().refresh(cluster.clone(), token.clone()).boxed().shared();
+        if lookups.fetches.len() < TOKENS_MAX || lookups.kept.contains(token.expose()) {
+            lookups.fetches.insert(token.expose().into(), (Instant::now(), fetch.clone()));
+            tokio::spawn(fetch.clone());
+        }
+        (Instant::now(), fetch)
+    }
+
+    async fn refresh(self, cluster: impl Source, token: Secret) -> Result<LookupResult, Error> {
+        let answer = self.ask(&cluster, &token).await;
+        let until = Instant::now() + self.settings.ttl;
+
+        let lookups = &mut *self.lookups.lock();
+        lookups.fetches.remove(token.expose());
+        lookups.failed_at = None;
+        let mut known = lookups.kept.peek_mut(token.expose());
+
+        match answer {
             Ok((said, may)) => {
-                let number = match known {
-                    Some(known) if *known.said == said => known.number,
-                    _ => self.next.fetch_add(1, Ordering::Relaxed),
-                };
-                Ok(LookupResult::Fresh(
-                    self.keep(token, CachedToken { may, until: Instant::now(), said: Arc::new(said), number }),
-                ))
+                lookups.number += 1;
+                let number = known.filter(|known| *known.said == said).map_or(lookups.number, |known| known.number);
+                let new = CachedToken { may, until, said: Arc::new(said), number };
+
+                lookups.kept.put(token.expose().into(), new.clone());
+                if lookups.kept.len() > TOKENS_MAX {
+                    lookups.kept.pop_lru();
+                }
+                Ok(LookupResult::Fresh(new))
             }
             // Compat: the error says that this agent denies access, whichever server it asked.
             Err(Error::Refused(_)) => {
-                self.kept.lock().remove(token.expose());
+                lookups.kept.pop(token.expose());
                 Err(state::Error::from(Denied::unknown_token()).into())
             }
             // A client must not be able to bring the down policy into force by using up a rate limit.
             Err(error @ Error::RateLimited(_)) => Err(error),
             Err(error) => {
                 tracing::warn!(target: "agent.client.acl", %error, "failed to resolve token");
-                if let (DownPolicy::ExtendCache, Some(known)) = (self.settings.down, &known) {
-                    // Cache it again, so that the next request does not wait for the servers.
-                    self.keep(token, known.clone());
-                }
-                Ok(LookupResult::Down(known))
+                lookups.failed_at = Some(Instant::now());
+                known.iter_mut().filter(|_| self.extends()).for_each(|known| known.until = until);
+                Ok(LookupResult::Down(known.cloned()))
             }
         }
     }
 
-    /// Caches a result for `acl.token_ttl`.
-    fn keep(&self, token: &Secret, known: CachedToken) -> CachedToken {
-        let mut kept = self.kept.lock();
-        if kept.len() >= CACHED_TOKENS_MAX {
-            kept.clear();
-        }
-        let known = CachedToken { until: Instant::now() + self.settings.ttl, ..known };
-        kept.insert(token.expose().into(), known.clone());
-        known
-    }
-
     fn while_down(&self, token: &Secret, known: Option<CachedToken>) -> Arc<dyn Authorizer> {
-        // Compat: the accessor id that Consul logs for tokens that cannot be resolved.
-        let accessor: Option<Arc<str>> = (!token.is_empty()).then(|| "primary-dc-down".into());
-        let of = |default| {
-            Arc::new(TokenAuthorizer::new(token.clone(), accessor, Arc::new(Grants::compile(&[], default)))) as _
-        };
         match (self.settings.down, known) {
-            (DownPolicy::ExtendCache, Some(known)) => known.may,
-            (DownPolicy::ExtendCache, None) => of(self.settings.default),
-            (DownPolicy::Deny, _) => of(DefaultPolicy::Deny),
             (DownPolicy::Allow, _) => Arc::new(AllowAll),
+            (DownPolicy::Deny, _) => Arc::new(UnresolvedToken::new(token.clone(), None)),
+            (_, Some(known)) => known.may,
+            (_, None) => Arc::new(UnresolvedToken::new(token.clone(), Some(self.settings.default))),
         }
     }
 
@@ -257,6 +306,11 @@ impl TokenCache {
     }
 }
 
+pub(crate) fn denied_while_down() -> Error {
+    let reason = "Permission denied: no server can be asked about the token (acl.down_policy)";
+    state::Error::from(Denied::quoted(reason.to_owned())).into()
+}
+
 #[cfg(test)]
 mod tests {
     use super::{
@@ -264,6 +318,7 @@ mod tests {
         MethodSpec, Policy, Secret, Source, Token, TokenAnswer, TokenCache,
     };
 
+    #[derive(Clone)]
     struct NoServers;
 
     impl Source for NoServers {
@@ -290,8 +345,8 @@ mod tests {
                 for (end, expected) in [(future, Some(future)), (past, None)] {
                     let token = Some(Arc::new(Token { expiration_time: Some(end), ..Token::default() }));
                     let said = Arc::new(TokenAnswer { token, ..TokenAnswer::default() });
-                    cache
-                        .keep(&secret, CachedToken { may: Arc::new(AllowAll), until: Instant::now(), said, number: 0 });
+                    let known = CachedToken { may: Arc::new(AllowAll), until: Instant::now() + ttl, said, number: 0 };
+                    cache.lookups.lock().kept.put("secret".into(), known);
                     let resolved = cache.resolve(&NoServers, &secret).await;
                     assert_eq!(resolved.ok().map(|token| token.expires), expected.map(Some), "{down:?} {ttl:?}");
                     assert_eq!(cache.rights(&NoServers, Some(&secret)).await.is_ok(), expected.is_some());

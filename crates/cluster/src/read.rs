@@ -5,8 +5,8 @@
 use std::sync::Arc;
 
 use acl::{Authorizer, Secret};
-use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use answers::Sharing;
+use futures_util::future::{BoxFuture, Either};
 use futures_util::{FutureExt, TryFutureExt};
 use server::{AnyAnswer, CacheableResult, QueryResult, ReadMode, ReadOptions};
 use state::kv::{Entry, KvGet};
@@ -14,12 +14,9 @@ use state::prepared_query::{Executed, PreparedQueryExecute};
 use state::{Found, Index};
 use tokio::time::Instant;
 
-use crate::cache::{CacheControl, CacheRead, Cached};
-use crate::call::{Attempt, REQUESTS, Remote, Request};
-use crate::handle::{Holdings, Role};
-use crate::held::Response;
-use crate::rpc::{AnyRpcQuery, RpcQuery, unfit, unpack};
-use crate::{Cluster, Error, Held, LocalServer};
+use crate::call::{Attempt, REQUESTS, Request};
+use crate::rpc::{AnyRpcQuery, RpcQuery, unpack};
+use crate::{CacheControl, Cached, ClientAnswers, Cluster, Error, Held, Leeway, LocalServer, Offline};
 
 /// A query with everything that is needed to run it.
 #[derive(Clone, Copy)]
@@ -72,6 +69,10 @@ impl Cluster {
 
     /// Evaluates a query or returns the cached response. Retries on the leader if the result is too stale.
     pub async fn read_shared(&self, read: &Read<'_>) -> Result<Answered, Error> {
+        if let Some(answers) = self.client_answers().filter(|_| ClientAnswers::sharing(self, read) != Sharing::None) {
+            return Ok(answers.read(self, read, None, Leeway::default()).await?.answer);
+        }
+
         let spec = read.query.spec();
         self.admit(spec)?;
         let began = (!read.options.min_index.is_zero()).then(Instant::now);
@@ -124,10 +125,7 @@ impl Cluster {
                     Box::pin(server.read_shared(read.query, &options, &may, read.key)).await.map(Answered::Result)
                 }
                 Attempt::There(remote) => {
-                    if let Some(held) = self.reuse(&remote, read, &options).await? {
-                        return Ok(Answered::Held(held));
-                    }
-                    let result = unpack(read.query, &remote.read(read.query, &remaining()).await?, mode)?;
+                    let result = unpack(read.query, &remote.read(read.query, &options).await?, mode)?;
                     let has_own_copy =
                         |server: &&LocalServer| server.owner_of(read.query.spec()).is_none() && !server.relays();
                     if let Some(server) = self.server().filter(|_| mode == ReadMode::Stale).filter(has_own_copy) {
@@ -145,17 +143,6 @@ impl Cluster {
             }
             Ok(result)
         })
-    }
-
-    /// `None` if the read needs a plain call.
-    async fn reuse(&self, remote: &Remote, read: &Read<'_>, options: &ReadOptions) -> Result<Option<Held>, Error> {
-        let Some(Holdings { reuse, .. }) = self.holdings() else { return Ok(None) };
-        // Only a plain call checks whether the servers have the method.
-        if read.query.spec().level > state::Level::FIRST {
-            return Ok(None);
-        }
-        // Boxed, so that a query that waits in a plain call does not keep room for it.
-        Box::pin(reuse.read(remote, read.query, options)).await
     }
 
     fn is_too_stale(&self, answered: &Answered, options: &ReadOptions) -> bool {
@@ -181,56 +168,29 @@ impl Cluster {
         may: &Arc<dyn Authorizer>,
         control: &CacheControl,
     ) -> Result<Cached<QueryResult<Q::Answer>>, Error> {
-        let Cached { answer, age } = self.read_any_cached(Read { query, options, may, key: None }, "", control).await?;
+        let read = Read { query, options, may, key: None };
+        let Cached { answer, age } = self.read_for_client(&read, Leeway::with_cache(Some(control))).await?;
         Ok(Cached { answer: answer.decoded(query)?.of::<Q>(), age })
     }
 
-    /// Like `read_cached`. `filter` is the `?filter=` expression that the rows will go through.
-    pub(crate) fn read_any_cached<'a>(
+    /// Evaluates the query of a client. Unlike the agent's own reads, it may be answered without servers.
+    pub fn read_for_client<'a>(
         &'a self,
-        read: Read<'a>,
-        filter: &'a str,
-        control: &'a CacheControl,
-    ) -> BoxFuture<'a, Result<Cached<Answered>, Error>> {
-        Box::pin(async move {
-            if self.holdings().is_none() {
-                let options = &ReadOptions { mode: ReadMode::Stale, ..read.options.clone() };
-                return Ok(Cached { answer: self.read_shared(&Read { options, ..read }).await?, age: None });
+        read: &'a Read<'a>,
+        leeway: Leeway<'a>,
+    ) -> impl Future<Output = Result<Cached<Answered>, Error>> + Send {
+        let uncached = |answer| Cached { answer, age: None };
+        if let Some(answers) = self.client_answers() {
+            let discovery = read.query.discovery().filter(|_| answers.offline != Offline::Never);
+            if discovery.is_some() || leeway.cache.is_some() {
+                return Either::Left(answers.read(self, read, discovery, leeway));
             }
-            let Cached { answer, age } = self.read_through_cache(read, filter, control).await?;
-            Ok(Cached { answer: Answered::Held(answer), age })
-        })
-    }
-
-    /// For a client agent and its own datacenter.
-    pub(crate) fn read_through_cache<'a>(
-        &'a self,
-        read: Read<'a>,
-        filter: &'a str,
-        control: &'a CacheControl,
-    ) -> BoxFuture<'a, Result<Cached<Held>, Error>> {
-        Box::pin(async move {
-            let Role::Client { tokens, holdings: Some(holdings), .. } = &self.role else {
-                return Err(Error::other("this agent has no cache"));
-            };
-            let rights = Box::pin(tokens.rights(self, read.may.secret())).await?;
-            let cached = holdings.cache.read(self, &CacheRead { read, rights, filter, control }).await?;
-            if !read.options.is_too_stale(&cached.answer.meta) {
-                return Ok(cached);
-            }
-            Ok(Cached { answer: Box::pin(self.read_fresh_enough(&read)).await?, age: None })
-        })
-    }
-
-    /// Like `read_held`, but asks the leader if the result is too stale.
-    pub(crate) async fn read_fresh_enough(&self, read: &Read<'_>) -> Result<Held, Error> {
-        let began = Instant::now();
-        let held = self.read_held(read).await?;
-        if !read.options.is_too_stale(&held.meta) {
-            return Ok(held);
+        } else if leeway.cache.is_some() {
+            let options = ReadOptions { mode: ReadMode::Stale, ..read.options.clone() };
+            let stale = async move { self.read_shared(&Read { options: &options, ..*read }).await.map(uncached) };
+            return Either::Left(stale.boxed());
         }
-        let options = &ReadOptions { mode: ReadMode::Default, ..read.options.after(began.elapsed()) };
-        Box::pin(self.clone().admitted().read_held(&Read { options, ..*read })).await
+        Either::Right(self.read_shared(read).map_ok(uncached))
     }
 
     /// Executes a prepared query, with failover if it is configured and no local instance is healthy.
@@ -247,41 +207,22 @@ impl Cluster {
         }
     }
 
-    /// Like `execute`, for a client of this agent: see [`Cluster::read_for_client`]. `control` is set for `?cached`.
+    /// Like `execute`, for a client of this agent: see [`Cluster::read_for_client`].
     pub async fn execute_for_client(
         &self,
         query: &PreparedQueryExecute,
         options: &ReadOptions,
         may: &Arc<dyn Authorizer>,
-        control: Option<&CacheControl>,
+        leeway: Leeway<'_>,
     ) -> Result<Cached<QueryResult<Executed>>, Error> {
         if self.server().is_some() {
             // A server's own state is newer than any cache, and needs no leader.
-            let options = ReadOptions { mode: control.map_or(options.mode, |_| ReadMode::Stale), ..options.clone() };
+            let options =
+                ReadOptions { mode: leeway.cache.map_or(options.mode, |_| ReadMode::Stale), ..options.clone() };
             return Ok(Cached { answer: self.execute(query, &options, may).await?, age: None });
         }
         let read = Read { query, options, may, key: None };
-        let Cached { answer, age } = self.read_for_client(&read, control.map(|control| ("", control))).await?;
+        let Cached { answer, age } = self.read_for_client(&read, leeway).await?;
         Ok(Cached { answer: answer.decoded(query)?.of::<PreparedQueryExecute>(), age })
-    }
-
-    /// Sends a query to a server, and returns a response that can be kept.
-    pub(crate) async fn read_held(&self, read: &Read<'_>) -> Result<Held, Error> {
-        let (Read { query, options, may, .. }, began) = (*read, Instant::now());
-        let store = &self.holdings().ok_or_else(|| Error::other("this agent holds no responses"))?.store;
-        let attempt = |attempt: Attempt<'_>| {
-            let (remote, options) = (attempt.remote(), options.after(began.elapsed()));
-            async move {
-                let remote = remote?;
-                if let Some(held) = self.reuse(&remote, read, &options).await? {
-                    return Ok(held);
-                }
-                let body = remote.read(query, &read.options.after(began.elapsed())).await?;
-                let meta = query.decode_meta(&body, options.mode).map_err(|error| unfit(&error))?;
-                // The copy does not keep the connection's buffer.
-                Ok(store.held(Arc::new(Response::plain(Bytes::copy_from_slice(&body))), meta))
-            }
-        };
-        self.call(Request { spec: query.spec(), may, mode: options.mode, blocks: options.blocks() }, attempt).await
     }
 }

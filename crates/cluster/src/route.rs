@@ -271,6 +271,12 @@ impl Router {
             }
             (None, View::Datacenter([])) => Error::NoPath,
             (None | Some(Error::Unreachable(_)), View::Datacenter(_)) => Error::DatacenterDown,
+            // The other text would blame Raft.
+            (Some(Error::TimedOut), _)
+                if self.plan.is_repeatable && matches!(self.tried.last(), Some(Target::There(_))) =>
+            {
+                Error::Interrupted(net::rpc::CallError::TimedOut.to_string())
+            }
             (Some(error), _) => error,
         }
     }

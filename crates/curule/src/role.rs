@@ -130,7 +130,7 @@ impl Role {
     async fn client(runtime: &Runtime, node_id: &str, client: RpcClient) -> Result<Self, String> {
         let servers = Servers::default();
         let cluster =
-            Cluster::remote(client, servers.clone(), settings::lookups(runtime)?, settings::answers_offline(runtime));
+            Cluster::remote(client, servers.clone(), settings::lookups(runtime)?, settings::offline_reads(runtime));
         rate_limits::apply(runtime, &cluster);
         let agent = Agent::start(settings::agent(runtime, node_id), settings::reloadable(runtime), cluster)?;
         let gossip = settings::gossip(runtime, node_id, None);

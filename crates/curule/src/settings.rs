@@ -75,7 +75,8 @@ pub(crate) fn lookups(runtime: &Runtime) -> Result<cluster::lookup::TokenCache, 
     let down = match runtime.acl.down_policy.as_str() {
         "allow" => DownPolicy::Allow,
         "deny" => DownPolicy::Deny,
-        "extend-cache" | "async-cache" => DownPolicy::ExtendCache,
+        "extend-cache" => DownPolicy::ExtendCache,
+        "async-cache" => DownPolicy::AsyncCache,
         other => return Err(format!("Unsupported down ACL policy: {other}")),
     };
     let role_ttl = if runtime.merged.has("acl.role_ttl") { runtime.acl.role_ttl } else { runtime.acl.policy_ttl };
@@ -248,6 +249,14 @@ pub(crate) fn agent(runtime: &Runtime, node_id: &str) -> agent::Settings {
 
 pub(crate) fn answers_offline(runtime: &Runtime) -> bool {
     runtime.merged.bool("offline_discovery.enabled").unwrap_or(true)
+}
+
+pub(crate) fn offline_reads(runtime: &Runtime) -> cluster::Offline {
+    match runtime.merged.bool("offline_discovery.default_reads") {
+        _ if !answers_offline(runtime) => cluster::Offline::Never,
+        Some(true) => cluster::Offline::DefaultReads,
+        _ => cluster::Offline::StaleReads,
+    }
 }
 
 pub(crate) fn outage(runtime: &Runtime, join: &agent::JoinSettings) -> agent::OutageSettings {

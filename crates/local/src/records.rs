@@ -189,7 +189,9 @@ impl Local {
         listed.map(move |own| (&*own.service, worse(of_node, self.known_status(&own.service.id))))
     }
 
-    fn known_status(&self, service_id: &str) -> Option<Status> {
+    /// The same for the checks of one service alone, or with an empty ID for those of the node.
+    #[must_use]
+    pub fn known_status(&self, service_id: &str) -> Option<Status> {
         let statuses = self.checks_of(service_id).map(|own| (own.basis != Basis::Awaited).then(|| own.status()));
         statuses.fold(Some(Status::Passing), worse)
     }

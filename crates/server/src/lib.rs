@@ -87,8 +87,9 @@ pub use crate::tokens::{RemoteToken, wall_clock};
 pub use crate::transport::FromConsul;
 pub use crate::troubles::{Trouble, TroubleKind};
 
-pub use crate::read::{CacheableResult, QueryMeta, QueryResult, ReadMode, ReadOptions, WaitLimits};
+pub use crate::read::{CacheableResult, QueryResult, ReadOptions, WaitLimits};
 pub use crate::watch::{Registration, Registry, Signal, Woken};
+pub use state::{QueryMeta, ReadMode};
 
 /// The maximum size of the requests queued for the replica thread. Further writes are rejected immediately. Peer
 /// messages get the same amount on top, so that a burst of writes cannot crowd them out.

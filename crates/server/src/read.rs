@@ -14,7 +14,7 @@ use acl::{AllowAll, Authorizer, Need, Resource, Secret};
 use futures_util::TryFutureExt;
 use rand::Rng;
 use state::kv::{Entry, KvGet};
-use state::{Found, Index, Query, ReadSet, State};
+use state::{Found, Index, Query, QueryMeta, ReadMode, ReadSet, State};
 use tokio::time::Instant;
 
 use crate::audience::Audience;
@@ -28,18 +28,6 @@ const WAIT_MIN: Duration = Duration::from_millis(1);
 const WAIT_MAX: Duration = Duration::from_secs(600);
 /// Up to this fraction is added to the wait, so that many clients do not return at once.
 const JITTER_PART: u32 = 16;
-
-/// How fresh a response must be (Consul documentation, "Consistency Modes").
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum ReadMode {
-    /// Only a leader with a valid lease answers.
-    #[default]
-    Default,
-    /// Only a leader that has just confirmed its leadership answers.
-    Consistent,
-    /// Any server answers; the response says how stale it may be.
-    Stale,
-}
 
 /// The options that all reads share.
 #[derive(Debug, Clone, Default)]
@@ -109,17 +97,6 @@ impl ReadOptions {
         // A zero wait would select the default.
         ReadOptions { wait: self.wait.saturating_sub(passed).max(WAIT_MIN), ..self.clone() }
     }
-}
-
-/// The metadata of a response.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct QueryMeta {
-    pub index: Index,
-    pub known_leader: bool,
-    pub last_contact: Duration,
-    pub mode: ReadMode,
-    /// Results were left out because the token may not read them.
-    pub filtered: bool,
 }
 
 /// A query result with its metadata.

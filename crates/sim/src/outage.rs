@@ -8,10 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use cluster::outage::exchange::Exchange;
-use cluster::outage::report::{Health, Report, Said};
+use answers::outage::exchange::Exchange;
+use answers::outage::report::{Health, Report, Said};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
+use state::catalog::NodeService;
 
 const INSTANCES_PER_SERVICE: usize = 10;
 const OTHER_SERVICES: usize = 4;
@@ -90,7 +91,7 @@ fn new_agent(at: usize, agents: usize, rng: &mut StdRng) -> Agent {
 }
 
 fn report(health: Health) -> Report {
-    Report::new(Health::Passing, [("instance", health)])
+    Report::new(Health::Passing, [(&NodeService::default(), health)])
 }
 
 fn time(tick: u64) -> Duration {
@@ -108,7 +109,7 @@ pub fn run(seed: u64, agents: usize, loss: f64) -> Figures {
         let (now, is_counted) = (time(tick), (TIMES[1]..TIMES[2]).contains(&tick));
         for (to, packet) in std::mem::take(&mut under_way) {
             let Some((from, report)) = all[to].exchange.receive(now, &packet) else { continue };
-            let (from, said) = (number(&from), report.about("instance"));
+            let (from, said) = (number(&from), report.about(&NodeService::default()));
             if all[to].known.insert(from, said).is_some_and(|before| before != said) && is_counted {
                 delays.push(time(tick - all[from].changed_at));
             }

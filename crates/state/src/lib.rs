@@ -23,6 +23,7 @@ pub mod ca;
 pub mod catalog;
 mod command;
 pub mod config_entry;
+mod consistency;
 pub mod consul;
 pub mod coordinate;
 pub mod discovery_chain;
@@ -55,6 +56,7 @@ pub mod virtual_ip;
 pub mod watch;
 
 pub use command::{Applied, Apply, Command, Effect, Outcome};
+pub use consistency::{QueryMeta, ReadMode};
 pub use error::Error;
 pub use feature_level::Level;
 pub use folded::Folded;

@@ -102,7 +102,7 @@ impl Session {
         }
         let agent = &self.offers.agent;
         // The servers check the token with each read. This only makes the error clear, so it is skipped without them.
-        if !self.token.is_empty() && !agent.cluster().outage().is_some_and(cluster::outage::Outage::is_on) {
+        if !self.token.is_empty() && !agent.cluster().is_in_outage() {
             match access::authenticate(agent, &self.token).await {
                 Err(status) if status.code() != Code::Unavailable => return Err(status),
                 _ => {}

@@ -78,7 +78,7 @@ impl Agent {
             has_failed_reload: self.shared.has_failed_reload.load(Ordering::Relaxed),
             blocked_logs: blocked.into_iter().map(str::to_owned).collect(),
             storage_fault: self.shared.writer.as_ref().and_then(Writer::fault).unwrap_or_default(),
-            answers_offline: self.cluster().outage().is_some_and(cluster::outage::Outage::is_on),
+            answers_offline: self.cluster().is_in_outage(),
             check_runs: self.shared.runners.attempts.recent(),
             late_probes: self.late_probes().await.unwrap_or(0),
         }

@@ -9,22 +9,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{fs, io};
 
+use answers::Input;
+use answers::file::Saved;
 use net::blocking::DATA_DIRECTORY;
 use parking_lot::Mutex;
-use server::wall_clock;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::Agent;
 use crate::persist::write_private_pieces;
 
 const FILE: &str = "answers";
-/// Changes within this time go into one write.
-const DELAY: Duration = Duration::from_millis(250);
-const PAUSE_MIN: Duration = Duration::from_millis(750);
-/// A large file is written less often.
-const BYTES_PER_SECOND: f64 = 200_000.0;
-/// The file has the age of each answer, so it is also written while they are only confirmed.
-const INTERVAL_MAX: Duration = Duration::from_secs(600);
 const LOAD_WAIT: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
@@ -36,46 +30,55 @@ pub(crate) struct AnswersFile {
 
 impl Agent {
     pub(super) async fn load_answers(&self) {
-        let Some((path, outage)) = self.outage_file(FILE).zip(self.cluster().outage()) else { return };
-        let (read_path, exists) = (path.clone(), Arc::clone(&self.shared.answers_file.exists));
-        let read = DATA_DIRECTORY.run(move || fs::read(read_path).inspect(|_| *exists.lock() = true));
-        let loaded = match timeout(LOAD_WAIT, read).await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
-            Ok(file) => outage.load(&file, wall_clock().unix_seconds()),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            Err(error) => Err(error.to_string()),
-        };
-        if let Err(error) = loaded {
-            tracing::warn!(target: "agent.offline", path = %path.display(), error, "ignoring the saved answers");
+        let Some((path, answers)) = self.outage_file(FILE).zip(self.cluster().offline_answers()) else { return };
+        let shown = path.display().to_string();
+        let exists = Arc::clone(&self.shared.answers_file.exists);
+        let datacenter = self.settings().datacenter.clone();
+
+        let load = DATA_DIRECTORY.run(move || {
+            let file = fs::read(path)?;
+            *exists.lock() = true;
+            Saved::decode(&file, &datacenter).map_err(io::Error::other)
+        });
+        match timeout(LOAD_WAIT, load).await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+            Ok(saved) => answers.handle(Input::Loaded(saved)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => tracing::warn!(target: "agent.offline", path = shown, %error, "ignoring the saved answers"),
         }
     }
 
     pub(super) async fn keep_answers_saved(&self) {
-        let Some(outage) = self.cluster().outage() else { return };
+        let Some(answers) = self.cluster().offline_answers() else { return };
         loop {
-            let _ = timeout(INTERVAL_MAX, outage.changed()).await;
-            sleep(DELAY).await;
-            let bytes = self.save_answers().await;
-            sleep(Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND).max(PAUSE_MIN)).await;
+            answers.unsaved.notified().await;
+            answers.handle(Input::Saved(self.save_answers(false).await));
         }
     }
 
-    /// Returns the size of the file.
-    pub(crate) async fn save_answers(&self) -> usize {
-        let (Some(path), cluster) = (self.outage_file(FILE), self.cluster().clone()) else { return 0 };
+    /// Returns the size of the file, or `None` if it could not be written. `is_last` is set at shutdown.
+    pub(crate) async fn save_answers(&self, is_last: bool) -> Option<usize> {
+        let Some((path, answers)) = self.outage_file(FILE).zip(self.cluster().offline_answers().cloned()) else {
+            return Some(0);
+        };
         let state = &self.shared.answers_file;
         let exists = Arc::clone(&state.exists);
+
         let save = move || {
             let mut exists = exists.lock();
-            let Some(outage) = cluster.outage().filter(|outage| *exists || outage.has_answers()) else { return Ok(0) };
-            let file = outage.save(wall_clock().unix_seconds());
-            *exists = true;
+            let snapshot = answers.look(|all| all.snapshot(answers.now(), is_last));
+            *exists |= !snapshot.is_empty();
+            if !*exists {
+                return Ok(0);
+            }
+
+            let file = snapshot.encode();
             write_private_pieces(&path, &file).map(|()| file.iter().map(bytes::Bytes::len).sum())
         };
         let saved = DATA_DIRECTORY.run(save).await;
         if let (false, Err(error)) = (state.is_failing.swap(saved.is_err(), Ordering::Relaxed), &saved) {
             tracing::warn!(target: "agent.offline", %error, "failed to save the last answers; they will not survive a restart");
         }
-        saved.unwrap_or(0)
+        saved.ok()
     }
 
     /// If the feature is turned on again, the old answers must not come back.

@@ -1,6 +1,6 @@
 //! The tasks that keep discovery working while the servers are down.
 //!
-//! Not here: the rules, and the reads themselves (`cluster::outage`).
+//! Not here: the rules, and the reads themselves (`answers`).
 
 mod answers;
 mod peers;
@@ -9,7 +9,7 @@ mod reports;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use cluster::{CacheControl, Read};
+use cluster::{CacheControl, Leeway, Read};
 use futures_util::{StreamExt as _, stream};
 use server::{ReadMode, ReadOptions};
 use state::catalog::ServiceQuery;
@@ -36,7 +36,7 @@ pub struct OutageSettings {
 impl Agent {
     /// Loads a client agent's last answers, and starts the tasks that keep them. Call it before the first read.
     pub async fn prepare_for_outages(&self, settings: OutageSettings) {
-        if self.cluster().outage().is_none() {
+        if self.cluster().offline_answers().is_none() {
             return self.remove_outage_files().await;
         }
         self.load_answers().await;
@@ -62,7 +62,7 @@ impl Agent {
             self.cluster().any_server().await;
             let reads = stream::iter(services.to_vec()).map(|name| self.keep_service(name));
             let has_all = reads.buffer_unordered(KEEP_READS_MAX).fold(true, async |all, has| all && has).await;
-            let is_early = !has_all && !self.cluster().outage().is_some_and(cluster::outage::Outage::is_on);
+            let is_early = !has_all && !self.cluster().is_in_outage();
             tokio::time::sleep(if is_early { KEEP_RETRY } else { KEEP_INTERVAL }).await;
         }
     }
@@ -75,7 +75,7 @@ impl Agent {
         let mut is_answered = true;
         for may in [self.dns_authorizer()].into_iter().chain(self.acting_with("").ok()) {
             let read = Read { query: &query, options: &options, may: &may, key: None };
-            let found = self.cluster().read_for_client(&read, Some(("", &control))).await;
+            let found = self.cluster().read_for_client(&read, Leeway::with_cache(Some(&control))).await;
             is_answered &= matches!(found, Ok(_) | Err(cluster::Error::Refused(_)));
         }
         is_answered

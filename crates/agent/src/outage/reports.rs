@@ -6,14 +6,17 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use answers::outage::exchange::Exchange;
+use answers::outage::report::{Health, Report};
+use answers::outage::{self, Peers, Presence};
+use answers::{Answers, Input};
 use bytes::Bytes;
-use cluster::outage::Outage;
-use cluster::outage::exchange::Exchange;
-use cluster::outage::report::{Health, Report, identity};
-use cluster::outage::sightings::{self, Peers, Presence};
+use cluster::ClientAnswers;
+use futures_util::future::OptionFuture;
 use gossip::serf::consul;
 use gossip::serf::member::{Member, MemberStatus};
 use local::Local;
+use local::check::Status;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
@@ -56,13 +59,13 @@ impl<'a> Task<'a> {
     }
 
     async fn run(mut self, mut packets: mpsc::Receiver<Bytes>) {
-        let outage = self.agent.cluster().outage();
+        let answers = self.agent.cluster().offline_answers();
         loop {
             let mut received = Vec::new();
-            if self.exchange.is_idle() && !outage.is_some_and(Outage::corrects) {
+            if self.exchange.is_idle() && !answers.is_some_and(|answers| answers.look(Answers::corrects)) {
                 tokio::select! {
                     packet = packets.recv() => received.push(match packet { Some(packet) => packet, None => return }),
-                    () = async { outage.expect("it is checked").nodes_changed().await }, if outage.is_some() => {}
+                    Some(()) = OptionFuture::from(answers.map(|answers| answers.observed.notified())) => {}
                 }
             } else {
                 sleep(TICK).await;
@@ -71,8 +74,8 @@ impl<'a> Task<'a> {
             let now = self.started.elapsed();
             self.update_own_report(now);
             let reports: Vec<_> = received.iter().filter_map(|packet| self.exchange.receive(now, packet)).collect();
-            if let Some(outage) = outage {
-                self.update_sightings(outage, now, reports);
+            if let Some(answers) = answers {
+                self.update_sightings(answers, now, reports);
             }
             let Some(score) = self.agent.send_direct(self.exchange.poll(now)).await else { return };
             self.is_unheard = score >= UNHEARD_SCORE;
@@ -82,26 +85,25 @@ impl<'a> Task<'a> {
     fn update_own_report(&mut self, now: Duration) {
         let local = self.agent.local();
         if self.local.replace(Arc::clone(&local)).is_none_or(|known| !Arc::ptr_eq(&known, &local)) {
-            let health = |id| Health::of(local.checks_of(id).map(|own| own.check.status.as_str()));
-            let node =
-                Health::of(local.checks().filter(|own| own.check.service_id.is_empty()).map(|own| &*own.check.status));
-            self.own = Report::new(node, local.services().map(|own| (identity(&own.service), health(&own.service.id))));
+            // The node's own health counts for all of its services, so a check without a result must not be in it.
+            let health =
+                |status: Option<Status>| status.map_or(Health::Unknown, |status| Health::of([status.as_str()]));
+            let services: Vec<_> = local.known_statuses().map(|(service, status)| (service, health(status))).collect();
+            self.own = Report::new(Health::of(local.known_status("").map(Status::as_str)), services);
             self.exchange.set_report(now, self.own.clone());
         }
     }
 
-    fn update_sightings(&mut self, outage: &Outage, now: Duration, reports: Vec<(String, Report)>) {
-        if !outage.corrects() {
+    fn update_sightings(&mut self, answers: &Arc<ClientAnswers>, now: Duration, mut reports: Vec<(String, Report)>) {
+        if !answers.look(Answers::corrects) {
             self.observed = None;
             return self.exchange.set_hosts(now, &BTreeSet::new());
         }
         let (members, own_name) = (self.agent.lan_view().unwrap_or_default(), &self.agent.settings().node_name);
-        let nodes = outage.observe(|sightings| {
-            for (node, report) in reports.into_iter().chain([(own_name.clone(), self.own.clone())]) {
-                sightings.note_report(&node, report);
-            }
-            sightings.nodes().count()
-        });
+        reports.push((own_name.clone(), self.own.clone()));
+        answers.handle(Input::Reports(reports));
+
+        let nodes = answers.look(|all| all.observed_nodes().len());
         let before = self.observed.replace((Arc::clone(&members), self.is_unheard, nodes));
         if before
             .is_some_and(|before| Arc::ptr_eq(&before.0, &members) && (before.1, before.2) == (self.is_unheard, nodes))
@@ -117,15 +119,13 @@ impl<'a> Task<'a> {
         let is_host = |member: &&&Member| {
             member.status == MemberStatus::Alive && reports_health(member) && member.name != *own_name
         };
-        let hosts = outage.observe(|sightings| {
-            sightings.note_gossip(peers, |node| by_name.get(node).map(|member| as_sighted(member)));
-            sightings
-                .nodes()
-                .filter_map(|node| by_name.get(node))
-                .filter(is_host)
-                .map(|host| host.name.clone())
-                .collect()
-        });
+
+        let nodes: Vec<_> =
+            answers.look(|all| all.observed_nodes().map(|node| (node.to_owned(), by_name.get(node))).collect());
+        let hosts =
+            nodes.iter().filter_map(|(_, member)| *member).filter(is_host).map(|host| host.name.clone()).collect();
+        let sighted = nodes.into_iter().map(|(node, member)| (node, member.copied().map(as_sighted)));
+        answers.handle(Input::Gossip(peers, sighted.collect()));
         self.exchange.set_hosts(now, &hosts);
     }
 }
@@ -134,11 +134,11 @@ fn reports_health(member: &Member) -> bool {
     member.tag(consul::CURULE_REPORTS_TAG) == "1"
 }
 
-fn as_sighted(member: &Member) -> sightings::Member {
+fn as_sighted(member: &Member) -> outage::Member {
     let presence = match member.status {
         MemberStatus::None | MemberStatus::Alive => Presence::Alive,
         MemberStatus::Leaving | MemberStatus::Left => Presence::Left,
         MemberStatus::Failed => Presence::Failed,
     };
-    sightings::Member { presence, reports: reports_health(member) }
+    outage::Member { presence, address: member.address.ip(), reports: reports_health(member) }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster::CacheControl;
+use cluster::{CacheControl, Leeway};
 use http::StatusCode;
 use server::{ReadMode, ReadOptions};
 use state::Index;
@@ -18,6 +18,15 @@ pub struct Options {
     pub read: ReadOptions,
     /// `?cached`, with the `Cache-Control` directives.
     pub cached: Option<Box<CacheControl>>,
+}
+
+impl Options {
+    #[must_use]
+    pub fn leeway<'a>(&'a self, req: &'a Request) -> Leeway<'a> {
+        let cache = self.cached.as_deref();
+        let filter = cache.and_then(|_| req.filled("filter")).unwrap_or_default();
+        Leeway { cache, filter, has_no_mode: self.read.mode == ReadMode::Default && !req.has("leader") }
+    }
 }
 
 /// Parses the common read options, reporting errors in the same order as Consul. The read itself validates the

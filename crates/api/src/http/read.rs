@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster::rpc::RpcQuery;
-use cluster::{Answered, CacheControl, Cached, Cluster, Held, Read};
+use cluster::{Answered, Cached, Cluster, Held, Leeway, Read};
 use http::HeaderMap;
 use http::header::{HeaderName, HeaderValue};
 use serde::Serialize;
@@ -52,8 +52,8 @@ pub fn serve_query<'a, Q: RpcQuery>(
         render(answer)
     });
     let read = Read { query, options: &options.read, may: &caller.may, key };
-    let control = options.cached.as_deref().filter(|_| req.facts.is_cached);
-    Served { cluster: caller.cluster(api), req, read, control, render }.run()
+    let leeway = Leeway { cache: options.cached.as_deref().filter(|_| req.facts.is_cached), ..options.leeway(req) };
+    Served { cluster: caller.cluster(api), req, read, leeway, render }.run()
 }
 
 /// A query of any type, with the request that asks for it.
@@ -61,8 +61,7 @@ struct Served<'a> {
     cluster: &'a Cluster,
     req: &'a Request,
     read: Read<'a>,
-    /// Set for `?cached`.
-    control: Option<&'a CacheControl>,
+    leeway: Leeway<'a>,
     render: Box<dyn Fn(AnyAnswer) -> Result<Rendered, Failure> + Send + Sync + 'a>,
 }
 
@@ -71,8 +70,7 @@ impl Served<'_> {
     #[allow(clippy::manual_async_fn, reason = "see above")]
     fn run(self) -> impl Future<Output = Result<Reply, Failure>> + Send {
         async move {
-            let caching = self.control.map(|control| (self.req.filled("filter").unwrap_or_default(), control));
-            let result = self.cluster.read_for_client(&self.read, caching).await;
+            let result = self.cluster.read_for_client(&self.read, self.leeway).await;
             self.reply(result.map_err(|error| failed(self.req, error.into()))?)
         }
     }
@@ -96,7 +94,12 @@ impl Served<'_> {
     fn reply(&self, Cached { answer, age }: Cached<Answered>) -> Result<Reply, Failure> {
         let server = || self.cluster.server().expect("only a server has a response cache");
         let (rendered, mut meta, age) = match answer {
-            Answered::Held(held) => (self.render_held(&held)?, held.meta, age),
+            Answered::Held(held) => match self.render_held(&held)? {
+                Rendered::Json(body) if held.is_from_memory && matches!(&body.bytes()[..], b"[]" | b"{}" | b"null") => {
+                    return Err(failed(self.req, cluster::Error::cannot_know().into()));
+                }
+                rendered => (rendered, held.meta, age),
+            },
             Answered::Result(CacheableResult::Kept(encoded)) => {
                 let meta = server().meta_of(&encoded, self.read.options.mode);
                 (Rendered::Json(encoded.body), meta, Some(meta.last_contact))
@@ -118,7 +121,7 @@ impl Served<'_> {
             Rendered::Unknown => return Ok(Reply::status(http::StatusCode::NOT_FOUND)),
             Rendered::Reply(reply) => *reply,
         };
-        if self.control.is_some() {
+        if self.leeway.cache.is_some() {
             meta.mode = self.read.options.mode;
             set_cache(&mut reply.headers, age);
         }

@@ -120,6 +120,7 @@ mod tests {
 
     /// Ignores `Expanded`, and gives this response to `ACL.TokenRead`. The policy `write` allows the service `write`,
     /// and `deny` denies the service `deny`. The policy `elsewhere` is for another datacenter.
+    #[derive(Clone)]
     struct OldServer(Value);
 
     impl Source for OldServer {

@@ -1,22 +1,21 @@
 //! The request and the response of the RPC method that runs several reads.
 
 use acl::Secret;
+use answers::chunks::Piece;
 use serde::{Deserialize, Serialize};
 use state::Level;
 use state::kv::Octets;
 
 use crate::MethodSpec;
-use crate::held::chunks::Piece;
 
 /// Each read has its own token, and counts against the rate limit by itself.
 pub(crate) const SPEC: MethodSpec =
     MethodSpec::query("Internal.ReadMany", Level::MIGRATION).sent_to_older_servers().exempt().without_token();
-pub(super) const READS_MAX: usize = 128;
 
 /// The first fields are the common read options. Only a single read may block.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(super) struct Request {
+pub(crate) struct Request {
     pub datacenter: String,
     pub allow_stale: bool,
     pub min_query_index: u64,
@@ -31,7 +30,7 @@ pub(super) struct Request {
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(super) struct Read {
+pub(crate) struct Read {
     pub method: String,
     /// The encoded query, without the common read options.
     pub args: Octets,
@@ -48,19 +47,19 @@ pub(super) struct Read {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct Reply {
-    pub(super) known_leader: bool,
+    pub known_leader: bool,
     /// Nanoseconds.
-    pub(super) last_contact: u64,
+    pub last_contact: u64,
     /// One for each read.
-    pub(super) results: Vec<ReadResult>,
+    pub results: Vec<ReadResult>,
     /// Each response at most once.
-    pub(super) bodies: Vec<Body>,
+    pub bodies: Vec<Body>,
 }
 
 /// Without a digest and without an error, the read was not run and needs a plain call.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(super) struct ReadResult {
+pub(crate) struct ReadResult {
     pub digest: Octets,
     pub index: u64,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -74,7 +73,7 @@ pub(super) struct ReadResult {
 /// A response of the query's own method, without its metadata.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(super) struct Body {
+pub(crate) struct Body {
     pub digest: Octets,
     pub pieces: Vec<Piece>,
 }

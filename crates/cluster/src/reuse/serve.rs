@@ -4,6 +4,8 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use acl::{Authorizer, Secret};
+use answers::READS_MAX;
+use answers::chunks::{Chunked, Positions, SMALL_BYTES_MAX};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -12,9 +14,8 @@ use state::Index;
 use state::kv::Octets;
 use wire::rpc::Fault;
 
-use super::message::{Body, READS_MAX, Read, ReadResult, Reply, Request};
+use super::message::{Body, Read, ReadResult, Reply, Request};
 use crate::Error;
-use crate::held::chunks::{Chunked, Positions, SMALL_BYTES_MAX};
 use crate::rpc::{Call, in_turns, unreadable};
 
 /// Smaller responses are empty. Their index may move without a change that would invalidate them, so they are not cached.

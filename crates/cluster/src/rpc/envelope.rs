@@ -13,8 +13,8 @@ use state::{Error, Index};
 use wire::msgpack::{self, RawValue};
 
 use super::Call;
+use super::Discovery;
 use super::query_specs::DeclaredQuery;
-use crate::outage::Discovery;
 use crate::{Cost, MethodSpec};
 
 /// The fields of a struct on the wire, by name.

@@ -9,9 +9,9 @@ use state::{
     federation_state, health, intention, kv, peering, prepared_query, session, txn, usage, virtual_ip,
 };
 
+use super::Discovery;
 use super::commands::{LATER_IN_QUERY, LATER_IN_TXN};
 use super::serve_query::{Decode, decoder};
-use crate::outage::Discovery;
 use crate::{Arguments, Cost, MethodSpec, Owner};
 
 /// A query with a method.

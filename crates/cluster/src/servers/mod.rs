@@ -136,12 +136,12 @@ impl Cluster {
     /// Keeps a client agent on a server that responds, and spreads agents over the servers. `members` returns the size
     /// of the gossip pool. Run it in a task that can be stopped.
     pub async fn tend_servers(&self, members: impl Fn() -> usize) {
-        if let Some(servers) = self.servers() {
+        if let Some((servers, answers)) = self.servers().zip(self.client_answers()) {
             tokio::join!(
                 self.rebalance(servers, &members),
                 self.check_doubted(servers),
                 self.follow_leader(servers),
-                self.watch_reach(servers, &members)
+                answers.follow_servers(servers, &members)
             );
         }
     }

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use answers::digest;
 use bytes::Bytes;
 use local::Local;
 use local::check::Status;
 use serde::{Deserialize, Serialize};
 use state::catalog::NodeService;
 use wire::msgpack;
-
-use crate::held::digest;
 
 /// No msgpack value begins with this byte. That tells these packets from those of `outage::exchange`.
 const FIRST_BYTE: u8 = 0xc1;

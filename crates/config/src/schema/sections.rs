@@ -447,6 +447,7 @@ pub(super) static EXTERNAL_CHECKS: Schema = Schema {
 pub(super) static OFFLINE_DISCOVERY: Schema = Schema {
     keys: &[
         boolean("enabled").about("`false` makes a client agent ask a server for every lookup, and fail without one"),
+        boolean("default_reads").about("during an outage, lookups without a consistency mode are answered too"),
         texts("services").about("services that a client agent keeps ready although nothing has looked them up"),
     ],
 };

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use acl::Authorizer;
 use cluster::rpc::RpcQuery;
-use cluster::{CacheControl, Cluster, Read};
+use cluster::{CacheControl, Cluster, Leeway, Read};
 use server::{QueryResult, ReadOptions};
 use state::catalog::WanAddress;
 use state::health::HealthServiceNodes;
@@ -91,8 +91,10 @@ impl Fetched {
             Box::pin(async move {
                 let Freshness { options, cache, translates_from } = freshness;
                 let control = cache.as_ref().filter(|_| cluster.server().is_none());
-                let mut read =
-                    cluster.execute_for_client(&query, &options, &may, control).await.map(|cached| cached.answer);
+                let mut read = cluster
+                    .execute_for_client(&query, &options, &may, Leeway::with_cache(control))
+                    .await
+                    .map(|cached| cached.answer);
                 if let (Ok(found), Some(own)) = (&mut read, translates_from)
                     && (!key.0.is_empty() || ![String::new(), own].contains(&found.answer.datacenter))
                 {
@@ -149,9 +151,9 @@ fn fetch<Q: RpcQuery>(
 ) -> Fetching {
     Box::pin(async move {
         let Freshness { options, cache, translates_from } = freshness;
-        let caching = cache.as_ref().filter(|_| Q::SPEC.caching.is_cached_for_dns).map(|control| ("", control));
+        let leeway = Leeway::with_cache(cache.as_ref().filter(|_| Q::SPEC.caching.is_cached_for_dns));
         let read =
-            cluster.read_for_client(&Read { query: &query, options: &options, may: &may, key: None }, caching).await;
+            cluster.read_for_client(&Read { query: &query, options: &options, may: &may, key: None }, leeway).await;
         let mut read = read.and_then(|cached| cached.answer.decoded(&query)).map(QueryResult::of::<Q>);
         if let (Ok(found), Some(_), false) = (&mut read, translates_from, key.0.is_empty()) {
             query.translate(&mut found.answer, WanAddress::Chosen);

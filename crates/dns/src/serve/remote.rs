@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use acl::Authorizer;
-use cluster::{Answered, CacheControl, Cluster, Held, Read};
+use cluster::{Answered, CacheControl, Cluster, Held, Leeway, Read};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use server::{QueryResult, ReadMode, ReadOptions};
@@ -117,7 +117,7 @@ impl<'a> Remote<'a> {
         reply: &mut Vec<u8>,
     ) -> Attempt {
         let read = Read { query, options: &freshness.options, may: &self.may, key: None };
-        let answered = self.cluster.read_for_client(&read, freshness.cache.as_ref().map(|control| ("", control))).await;
+        let answered = self.cluster.read_for_client(&read, Leeway::with_cache(freshness.cache.as_ref())).await;
         let result = match answered.map(|cached| cached.answer) {
             Ok(Answered::Held(held)) => match self.attempt_with_held(key, query, &held, reply) {
                 Ok(attempt) => return attempt,

@@ -57,7 +57,11 @@ impl Change {
             | Change::EnterMaintenance { service_id: Some(id), .. }
             | Change::LeaveMaintenance { service_id: Some(id) } => Ok(permit.change_service(id)?),
             Change::DeregisterCheck { id } | Change::Heartbeat { id, .. } => {
-                Ok(local.checks_like(&Folded::from(id.as_str())).try_for_each(|own| permit.change_check(&own.check))?)
+                // After a restart in an outage, the agent knows no permissions. A healthy service must not look failed.
+                let is_heartbeat = matches!(self, Change::Heartbeat { .. });
+                let key = Folded::from(id.as_str());
+                let mut guarded = local.checks_like(&key).filter(|own| !(is_heartbeat && may.stands_for(&own.token)));
+                Ok(guarded.try_for_each(|own| permit.change_check(&own.check))?)
             }
             Change::EnterMaintenance { service_id: None, .. }
             | Change::LeaveMaintenance { service_id: None }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster::outage::exchange::PACKETS_PER_SECOND;
+use answers::outage::exchange::PACKETS_PER_SECOND;
 use sim::outage::run;
 
 #[test]

@@ -16,6 +16,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("bridge", &["wire"]),
     ("state", &["go", "acl", "bridge", "ca", "filter", "wire"]),
     ("local", &["go", "acl", "state", "wire"]),
+    ("answers", &["state", "wire"]),
     ("doctor", &["wire"]),
     ("gossip", &["go", "wire"]),
     ("replica", &["acl", "bridge", "state", "wire"]),
@@ -30,15 +31,15 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (
         "cluster",
         &[
-            "go", "acl", "backup", "bridge", "ca", "discover", "disk", "doctor", "filter", "local", "net", "replica",
-            "server", "state", "wire",
+            "go", "acl", "answers", "backup", "bridge", "ca", "discover", "disk", "doctor", "filter", "local", "net",
+            "replica", "server", "state", "wire",
         ],
     ),
     (
         "agent",
         &[
-            "platform", "go", "acl", "ca", "cluster", "discover", "doctor", "filter", "gossip", "local", "net",
-            "server", "state", "wire",
+            "platform", "go", "acl", "answers", "ca", "cluster", "discover", "doctor", "filter", "gossip", "local",
+            "net", "server", "state", "wire",
         ],
     ),
     // Interfaces.
@@ -91,7 +92,7 @@ pub(crate) const TEST_CRATES: &[(&str, &[&str])] = &[
             "wire",
         ],
     ),
-    ("sim", &["acl", "bridge", "cluster", "disk", "gossip", "local", "replica", "server", "state", "wire"]),
+    ("sim", &["acl", "answers", "bridge", "cluster", "disk", "gossip", "local", "replica", "server", "state", "wire"]),
     ("xtask", &["conformance"]),
 ];
 

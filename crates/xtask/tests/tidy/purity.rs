@@ -7,8 +7,10 @@ use std::fs;
 use crate::assert_tidy;
 use crate::tree::{Package, packages, sources_of};
 
-const PURE: [&str; 13] =
-    ["acl", "bridge", "ca", "doctor", "filter", "go", "gossip", "hcl", "local", "replica", "state", "wire", "xds"];
+const PURE: [&str; 14] = [
+    "acl", "answers", "bridge", "ca", "doctor", "filter", "go", "gossip", "hcl", "local", "replica", "state", "wire",
+    "xds",
+];
 
 /// Libraries that compute and do nothing else.
 const LIBRARIES: &[&str] = &[
@@ -18,10 +20,13 @@ const LIBRARIES: &[&str] = &[
     "blake2",
     "bytes",
     "crc32fast",
+    "fastcdc",
     "flate2",
     "hex",
     "imbl",
     "ipnet",
+    // It iterates in the order of use.
+    "lru",
     "pem",
     "percent-encoding",
     "prost",

@@ -1,0 +1,79 @@
+//! When the answers are saved. Each write replaces the whole file, so writes are paid for from a daily budget.
+//!
+//! Invariants: apart from the write at shutdown, less than 200 MB are written in a day.
+
+use std::time::Duration;
+
+use crate::timers::Timer;
+use crate::{Answers, Effect};
+
+/// That is 95 MB a day.
+const BYTES_PER_SECOND: f64 = 1100.0;
+/// What the file system adds to a write.
+const OVERHEAD_BYTES: usize = 16 << 10;
+/// Changes within this time go into one write.
+const DELAY: Duration = Duration::from_millis(250);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Urgency {
+    /// A known answer has changed, or was confirmed.
+    Routine,
+    /// A name is new, or an outage has brought news.
+    Soon,
+    /// An outage has begun, or a token has lost something.
+    Urgent,
+}
+
+impl Urgency {
+    /// The least pause after the last write, and how many bytes may be unpaid.
+    fn terms(self) -> (Duration, f64) {
+        match self {
+            Urgency::Routine => (Duration::from_secs(30), 0.0),
+            Urgency::Soon => (Duration::from_millis(750), 16e6),
+            Urgency::Urgent => (Duration::ZERO, 64e6),
+        }
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Schedule {
+    unsaved: Option<Urgency>,
+    is_writing: bool,
+    written_at: Duration,
+    /// When the budget has paid for all writes so far.
+    paid_at: Duration,
+}
+
+impl Answers {
+    pub(crate) fn mark_unsaved(&mut self, urgency: Urgency) {
+        if self.saving.unsaved < Some(urgency) {
+            self.saving.unsaved = Some(urgency);
+            self.plan_save();
+        }
+    }
+
+    fn plan_save(&mut self) {
+        let Some((pause, credit)) = self.saving.unsaved.filter(|_| !self.saving.is_writing).map(Urgency::terms) else {
+            return;
+        };
+        let affordable = self.saving.paid_at.saturating_sub(Duration::from_secs_f64(credit / BYTES_PER_SECOND));
+        self.timers.set(Timer::Save, affordable.max(self.saving.written_at + pause).max(self.now.time + DELAY));
+    }
+
+    pub(crate) fn save(&mut self) {
+        self.saving.unsaved = None;
+        self.saving.is_writing = true;
+        self.effects.push(Effect::Save);
+    }
+
+    pub(crate) fn note_saved(&mut self, bytes: Option<usize>) {
+        let cost = Duration::from_secs_f64((bytes.unwrap_or(0) + OVERHEAD_BYTES) as f64 / BYTES_PER_SECOND);
+        self.saving = Schedule {
+            unsaved: self.saving.unsaved.or(bytes.is_none().then_some(Urgency::Routine)),
+            is_writing: false,
+            written_at: self.now.time,
+            paid_at: self.saving.paid_at.max(self.now.time) + cost,
+        };
+        self.plan_save();
+    }
+}

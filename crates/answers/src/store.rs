@@ -1,0 +1,198 @@
+//! The entries and their memory. In each class, those that were used least recently go first.
+//!
+//! Invariants: a response counts once, however many entries have it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use lru::LruCache;
+
+use crate::busy::Demand;
+use crate::kept::Kept;
+use crate::outage::{Form, Shown, View};
+use crate::{Digest, Response, Serial, response};
+
+/// The memory of an entry of each class, besides its responses.
+const ENTRY_BYTES: [usize; 2] = [1536, 768];
+
+/// Reads of one class do not displace the entries of the other.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Class {
+    /// Discovery and `?cached`. These entries must be there when the servers are not.
+    Lasting,
+    /// Keys, checks and unknown names. These entries only save work.
+    #[default]
+    Bulk,
+}
+
+/// Only [`Store::change`] may set `class`, `kept`, `view` and `form`.
+#[derive(Default)]
+pub(crate) struct Entry {
+    pub class: Class,
+    pub kept: Option<Kept>,
+    pub view: Option<Box<View>>,
+    pub form: Option<Box<Form>>,
+    pub token: Digest,
+    /// The replies to earlier calls are not for this entry. The one before it may have been refused.
+    pub born: Serial,
+    pub shown: Option<Shown>,
+    pub demand: Demand,
+    /// When servers without a leader were last asked for it.
+    pub asked_at: Duration,
+}
+
+impl Entry {
+    fn charge(&self) -> Charge {
+        let kept = self.kept.as_ref().map(|kept| &kept.found.response);
+        (self.class, [kept.cloned(), self.view.as_ref().map(|view| Arc::clone(&view.response))])
+    }
+}
+
+type Charge = (Class, [Option<Arc<Response>>; 2]);
+
+struct Holding {
+    response: Arc<Response>,
+    /// How many entries of each class have it.
+    users: [usize; 2],
+    rendered_bytes: usize,
+}
+
+impl Holding {
+    /// At most a third of the limit counts, so that one response does not displace all others.
+    fn cost(&self, bytes_max: [usize; 2]) -> Option<(usize, usize)> {
+        let class = self.users.iter().position(|users| *users > 0)?;
+        Some((class, (self.response.body.bytes.len() + self.rendered_bytes).min(bytes_max[class] / 3)))
+    }
+}
+
+pub(crate) struct Store {
+    lists: [LruCache<Digest, Entry>; 2],
+    /// The responses to each query, the newest last.
+    held: BTreeMap<Digest, Vec<Holding>>,
+    /// The family and the key of each entry with a form.
+    families: BTreeSet<(Digest, Digest)>,
+    too_large: Vec<Digest>,
+    response_bytes: [usize; 2],
+    bytes_max: [usize; 2],
+}
+
+impl Store {
+    pub(crate) fn new(bytes_max: [usize; 2]) -> Self {
+        Store {
+            lists: bytes_max.map(|_| LruCache::unbounded()),
+            held: BTreeMap::new(),
+            families: BTreeSet::new(),
+            too_large: Vec::new(),
+            response_bytes: [0; 2],
+            bytes_max,
+        }
+    }
+
+    /// Counts as a use.
+    pub(crate) fn get(&mut self, key: &Digest) -> Option<&mut Entry> {
+        self.lists.iter_mut().find_map(|list| list.get_mut(key))
+    }
+
+    pub(crate) fn peek(&self, key: &Digest) -> Option<&Entry> {
+        self.lists.iter().find_map(|list| list.peek(key))
+    }
+
+    /// Adds the entry if it is missing. Calls from the serial `born` on can fill it.
+    pub(crate) fn open(&mut self, key: Digest, token: Digest, born: Serial) -> &mut Entry {
+        let [lasting, bulk] = &mut self.lists;
+        lasting
+            .get_mut(&key)
+            .unwrap_or_else(|| bulk.get_or_insert_mut(key, || Entry { token, born, ..Entry::default() }))
+    }
+
+    pub(crate) fn change(&mut self, key: Digest, change: impl FnOnce(&mut Entry)) {
+        let Some(mut entry) = self.lists.iter_mut().find_map(|list| list.pop(&key)) else { return };
+        let before = entry.charge();
+        change(&mut entry);
+
+        let after = entry.charge();
+        if after.1.iter().flatten().any(|response| response.body.bytes.len() > response::BYTES_MAX) {
+            self.too_large.push(key);
+        }
+        self.count(after, 1);
+        self.count(before, -1);
+
+        self.families.extend(entry.form.as_ref().map(|form| (form.family, key)));
+        self.lists[entry.class as usize].put(key, entry);
+    }
+
+    pub(crate) fn remove(&mut self, key: Digest) -> Option<Entry> {
+        let entry = self.lists.iter_mut().find_map(|list| list.pop(&key))?;
+        self.count(entry.charge(), -1);
+        if let Some(form) = &entry.form {
+            self.families.remove(&(form.family, key));
+        }
+        Some(entry)
+    }
+
+    /// The most recently used comes first.
+    pub(crate) fn of_class(&self, class: Class) -> impl ExactSizeIterator<Item = (&Digest, &Entry)> {
+        self.lists[class as usize].iter()
+    }
+
+    pub(crate) fn family(&self, family: Digest) -> impl Iterator<Item = (&Form, &Kept)> {
+        let entries =
+            self.families.range((family, [0; _])..=(family, [u8::MAX; _])).filter_map(|(_, key)| self.peek(key));
+        entries.filter_map(|entry| entry.form.as_deref().zip(entry.kept.as_ref()))
+    }
+
+    /// The responses that any token has for this query, the newest first.
+    pub(crate) fn responses(&self, query: &Digest) -> impl Iterator<Item = &Arc<Response>> {
+        self.held.get(query).into_iter().flatten().rev().map(|holding| &holding.response)
+    }
+
+    pub(crate) fn response(&self, query: &Digest, digest: &Digest) -> Option<Arc<Response>> {
+        self.responses(query).find(|response| response.body.digest == *digest).cloned()
+    }
+
+    pub(crate) fn queries(&self) -> usize {
+        self.held.len()
+    }
+
+    pub(crate) fn set_rendered(&mut self, response: &Arc<Response>, bytes: usize) {
+        self.recharge(response, |holding| holding.rendered_bytes = bytes);
+    }
+
+    pub(crate) fn bytes(&self) -> [usize; 2] {
+        [0, 1].map(|class| self.response_bytes[class] + self.lists[class].len() * ENTRY_BYTES[class])
+    }
+
+    /// The next entry that has to go.
+    pub(crate) fn excess(&mut self) -> Option<Digest> {
+        let full = (0..2).find(|class| self.bytes()[*class] > self.bytes_max[*class]);
+        self.too_large.pop().or_else(|| Some(*self.lists[full?].peek_lru()?.0))
+    }
+
+    fn count(&mut self, (class, responses): Charge, step: isize) {
+        for response in responses.iter().flatten() {
+            self.recharge(response, |holding| {
+                holding.users[class as usize] = holding.users[class as usize].strict_add_signed(step);
+            });
+        }
+    }
+
+    fn recharge(&mut self, response: &Arc<Response>, change: impl FnOnce(&mut Holding)) {
+        let all = self.held.entry(response.query).or_default();
+        let at = all.iter().rposition(|holding| Arc::ptr_eq(&holding.response, response)).unwrap_or(all.len());
+        if at == all.len() {
+            all.reserve_exact(1);
+            all.push(Holding { response: Arc::clone(response), users: [0; 2], rendered_bytes: 0 });
+        }
+
+        if let Some((class, bytes)) = all[at].cost(self.bytes_max) {
+            self.response_bytes[class] -= bytes;
+        }
+        change(&mut all[at]);
+        match all[at].cost(self.bytes_max) {
+            Some((class, bytes)) => self.response_bytes[class] += bytes,
+            None if all.len() == 1 => drop(self.held.remove(&response.query)),
+            None => drop(all.remove(at)),
+        }
+    }
+}
