@@ -203,13 +203,6 @@ class Crowded(Event):
 
 
 @dataclass(frozen=True)
-class Redeployed(Event):
-    """An instance gets another ID, and keeps its address and port."""
-
-    address: str
-
-
-@dataclass(frozen=True)
 class Stopped(Event):
     """A fault stops or restarts this agent."""
 

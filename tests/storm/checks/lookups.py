@@ -1,13 +1,13 @@
 """Each successful lookup has the instances that were healthy throughout."""
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import groupby
 
 from checks.restores import resets, undo
 from checks.rule import Rule, Verdict
-from history import Ended, Healthy, History, Lookup, Redeployed, Split, Stopped
+from history import Ended, Healthy, History, Lookup, Split, Stopped
 
 HTTP = Rule("HTTP lookups", 20)
 DNS = Rule("DNS lookups", 20)
@@ -16,56 +16,37 @@ RULES = (HTTP, DNS)
 
 @dataclass(frozen=True)
 class Demand:
-    """The lookup must have this instance. The flags say what has happened since it was last found healthy."""
+    """The lookup must have this instance."""
 
     lookup: Lookup
     healthy: Healthy
-    is_split: bool
-    is_redeployed: bool
 
     @property
     def is_met(self) -> bool:
         return self.healthy.address in self.lookup.addresses
 
 
-# In these cases, a client agent without a leader says that a service has no instances. That is wrong, but fails no run.
-# TODO: Remove each line when such an agent keeps the instance or returns an error.
-KNOWN: dict[str, Callable[[Demand], bool]] = {
-    "redeployment-empties-service": lambda demand: demand.is_redeployed,
-    "nxdomain-after-healed-partition": lambda demand: demand.is_split,
-}
-
-
 def judge(history: History) -> Iterator[Verdict]:
     for lookup, of_lookup in groupby(demands(history), lambda demand: demand.lookup):
         rule = DNS if lookup.mode == "dns" else HTTP
-        binding = [demand for demand in of_lookup if not known_as(demand)]
-        if missing := [demand.healthy for demand in binding if not demand.is_met]:
+        if missing := [demand.healthy for demand in of_lookup if not demand.is_met]:
             yield Verdict(
                 rule,
                 f"the {lookup.mode} lookup {lookup.call} of {lookup.service} has {list(lookup.addresses)}, "
                 f"but {missing[0].address} has been healthy since {missing[0].call.end:.3f} s",
             )
-        elif binding:
+        else:
             yield Verdict(rule)
 
 
 def summary(history: History) -> str:
     counts = Counter(verdict.rule for verdict in judge(history))
-    known = Counter(known_as(demand) for demand in demands(history) if not demand.is_met)
-    listed = ", ".join(f"{known[name]} {name}" for name in KNOWN if known[name])
-    return f"{counts[HTTP]} HTTP and {counts[DNS]} DNS lookups judged; known violations: {listed or 'none'}"
-
-
-def known_as(demand: Demand) -> str | None:
-    if not demand.lookup.is_kept or demand.lookup.addresses:
-        return None
-    return next((name for name, applies in KNOWN.items() if applies(demand)), None)
+    return f"{counts[HTTP]} HTTP and {counts[DNS]} DNS lookups judged"
 
 
 def demands(history: History) -> Iterator[Demand]:
     all_resets = resets(history)
-    changes = [event for event in history.events[:] if isinstance(event, Stopped | Split | Redeployed)]
+    changes = [event for event in history.events[:] if isinstance(event, Stopped | Split)]
     endings: dict[str, list[float]] = defaultdict(list)
     for ended in history.of(Ended):
         endings[ended.name].append(ended.call.start)
@@ -85,8 +66,7 @@ def demands(history: History) -> Iterator[Demand]:
         if is_split and not (lookup.is_kept and not lookup.addresses):
             continue
 
-        is_redeployed = any(isinstance(change, Redeployed) and change.address == healthy.address for change in since)
-        yield Demand(lookup, healthy, is_split, is_redeployed)
+        yield Demand(lookup, healthy)
 
 
 def _with_earlier_instances(history: History) -> Iterator[tuple[Lookup, Healthy]]:

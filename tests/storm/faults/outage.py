@@ -7,7 +7,7 @@ from functools import partial
 
 from api import Api, Problem, require
 from cluster import Cluster
-from history import Call, Healthy, Redeployed, now, say
+from history import Call, Healthy, now, say
 from load.services import agent_entry
 from load.worker import look_up
 from patience import Patience
@@ -41,13 +41,19 @@ class KnownService:
             found = healthy(self.asker, SERVICE, mode)
             require(found == addresses, f"{self.asker.name}: the {mode} answer has {sorted(found)}")
 
+    def expect_errors(self) -> None:
+        """Only a server may say that there is no instance."""
+        for mode in self.modes:
+            lookup = look_up(self.cluster, self.asker, SERVICE, mode)
+            require(lookup.call.outcome != "ok", f"{self.asker.name}: the {mode} answer has {list(lookup.addresses)}")
+
     def verify(self) -> None:
         self.cluster.expect("a known service is found without servers", partial(self.expect, {ADDRESS}), seconds=0)
-        for verdict, addresses in (("fail", set()), ("pass", {ADDRESS})):
+        for verdict, expectation in (("fail", self.expect_errors), ("pass", partial(self.expect, {ADDRESS}))):
             self.cluster.expect(
                 f"without servers, lookups follow a check's `{verdict}`",
                 partial(self.host.put, f"agent/check/{verdict}/service:{ADDRESS}"),
-                partial(self.expect, addresses),
+                expectation,
                 seconds=3,
             )
         self.redeploy()
@@ -56,7 +62,6 @@ class KnownService:
         """The instance gets another ID for a while. Its address serves throughout, so lookups must have it."""
         record = self.cluster.history.add
         record(Healthy(Call(now(), now()), SERVICE, ADDRESS, self.host.name, is_everywhere=True))
-        record(Redeployed(Call(now(), now(), self.host.name), ADDRESS))
         self.change_id(ADDRESS, "successor")
 
         for _ in range(6):

@@ -41,7 +41,6 @@ from history import (
     Pair,
     Read,
     Recovered,
-    Redeployed,
     Revived,
     Seen,
     Steady,
@@ -89,8 +88,7 @@ def undead(what):
 
 def missing_instance(mode):
     whole = Lookup(at(5), "web", mode, ("a", "b"), False, False)
-    known = [Redeployed(at(2), "a"), Redeployed(at(2), "b"), replace(whole, addresses=(), is_kept=True)]
-    idle = [[replace(whole, call=UNKNOWN)], [replace(whole, service="db")], [RESTORE, whole], known]
+    idle = [[replace(whole, call=UNKNOWN)], [replace(whole, service="db")], [RESTORE, whole]]
     return Planted([Healthy(at(1), "web", address) for address in "ab"], whole, replace(whole, addresses=("a",)), idle)
 
 

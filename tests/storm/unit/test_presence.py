@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from checks import durable, external, lookups
 from checks.report import Report
-from history import Call, Ended, Entered, Healthy, History, Listed, Lookup, Redeployed, Split, Steady, Stopped
+from history import Call, Ended, Entered, Healthy, History, Listed, Lookup, Split, Steady, Stopped
 from unit.test_checks import CheckTest, at, restore
 
 IN_CATALOG = Healthy(at(1), "web", "a", is_everywhere=True)
@@ -74,18 +74,10 @@ class Lookups(CheckTest):
             self.rejects(AT_AGENT, fault, replace(AT_AGENT, call=at(4)), lookup(5))
         self.rejects(AT_AGENT, Stopped(at(2, "s1")), lookup(3))
 
-    def test_known_violations_are_counted(self) -> None:
-        for name, cause in zip(lookups.KNOWN, [Redeployed(at(2), "a"), Split(at(2))], strict=True):
-            events = [AT_AGENT, cause, lookup(3, is_kept=True), lookup(4, is_kept=True)]
-            self.accepts(*events)
-            self.assertIn(f"known violations: 2 {name}", lookups.summary(History(events)))
-
-    def test_known_violations_excuse_nothing_else(self) -> None:
+    def test_a_kept_answer_is_never_empty(self) -> None:
         self.rejects(AT_AGENT, lookup(3, is_kept=True))
+        self.rejects(AT_AGENT, Split(at(2)), lookup(3, is_kept=True))
         self.rejects(IN_CATALOG, Split(at(2)), lookup(3, is_kept=True))
-        self.rejects(AT_AGENT, Redeployed(at(2), "b"), lookup(3, is_kept=True))
-        self.rejects(AT_AGENT, Redeployed(at(2), "a"), lookup(3))
-        self.rejects(AT_AGENT, Redeployed(at(2), "a"), lookup(3, "b", is_kept=True))
 
     def test_run_needs_judged_lookups_of_both_kinds(self) -> None:
         http = [lookup(2 + n, "a") for n in range(lookups.HTTP.minimum)]
