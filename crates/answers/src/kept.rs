@@ -44,7 +44,9 @@ impl Kept {
     }
 
     fn knows_all_of(&self, other: &Kept) -> bool {
-        self.found.meta.known_leader && self.sent.saturating_sub(self.found.meta.last_contact) > other.received
+        // A saved answer has only its age.
+        let is_later = self.sent.saturating_sub(self.found.meta.last_contact) > other.received;
+        self.found.meta.known_leader && is_later && self.current_at >= other.current_at
     }
 }
 
@@ -67,10 +69,10 @@ impl Answers {
         let has_lost_rights =
             entry.kept.as_ref().is_some_and(|old| new.found.meta.filtered && !old.found.meta.filtered);
         let found = match &mut entry.kept {
-            Some(old) if !has_lost_rights && !new.supersedes(old) => {
+            Some(old) if !(new.supersedes(old) || has_lost_rights && new.found.meta.index >= old.found.meta.index) => {
                 let Found { response, meta } = old.found.clone();
                 let is_newer = meta.index > new.found.meta.index && response.query == question.query;
-                if prefers_newer && is_newer && !response.is_empty {
+                if prefers_newer && is_newer && !has_lost_rights && !response.is_empty {
                     return Found { response, meta: QueryMeta { index: meta.index, ..new.found.meta } };
                 }
                 return new.found;

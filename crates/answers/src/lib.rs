@@ -24,6 +24,8 @@ mod question;
 mod reader;
 mod response;
 mod store;
+#[cfg(test)]
+mod tests;
 mod timers;
 mod tokens;
 

@@ -5,6 +5,7 @@
 //!
 //! The invariants are in `tests/`, one per file. Measurements are in `main`.
 
+pub mod answers;
 pub mod cluster;
 pub mod federation;
 pub mod gossip;

@@ -21,6 +21,7 @@ Usage: sim detection [--seeds N] [--members N,N,...] [--loss PERCENT]
        sim mistakes [--seeds N] [--first SEED]
        sim migration [--seeds N] [--first SEED]
        sim local [--seeds N] [--first SEED]
+       sim answers [--seeds N] [--first SEED]
        sim outage [--seeds N] [--members N,N,...] [--loss PERCENT]
 
 detection: how soon a pool knows that a member has crashed, beside what SWIM says, and what that costs at rest.
@@ -34,6 +35,7 @@ migration: take-overs and roll-backs of a model of Consul, with crashes and part
 broken on purpose.
 local: the services and checks of an agent, with overlapping requests, bad disks, crashes and lost replies. Then rules are
 broken on purpose.
+answers: what a client agent answers while its servers fail and life goes on. Then rules are broken on purpose.
 outage: the traffic and the delay of the reports between agents without servers, while a tenth of the instances flap.
 ";
 
@@ -61,6 +63,9 @@ fn run(arguments: &[String]) -> Result<()> {
     }
     if experiment == "local" {
         return local(flags);
+    }
+    if experiment == "answers" {
+        return answers(flags);
     }
     let plan = plan(flags)?;
     match experiment.as_str() {
@@ -124,6 +129,13 @@ fn migration(flags: &[String]) -> Result<()> {
 fn local(flags: &[String]) -> Result<()> {
     run_all("an agent's registrations", flags, |seed| local::run(seed, local::Planted::Nothing))?;
     local::Planted::ALL.into_iter().try_for_each(|planted| show_breach(planted, planted.find_breach()))
+}
+
+fn answers(flags: &[String]) -> Result<()> {
+    use sim::answers::{Planted, run};
+
+    run_all("a client agent's answers", flags, |seed| run(seed, Planted::Nothing))?;
+    Planted::ALL.into_iter().try_for_each(|(planted, word)| show_breach(planted, planted.find_breach(word)))
 }
 
 fn outages(plan: &Plan) {

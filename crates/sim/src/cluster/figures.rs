@@ -88,6 +88,11 @@ pub enum Counter {
     TransfersJudged,
     BytesLacked,
     BytesSent,
+    /// What a client agent has answered by itself.
+    BusyAnswers,
+    CachedAnswers,
+    MemoryAnswers,
+    EndpointsJudged,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

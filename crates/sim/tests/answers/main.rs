@@ -1,0 +1,46 @@
+//! A client agent gives each token the right answer, also while life goes on during an outage.
+
+use sim::answers::{Planted, run};
+use sim::cluster::figures::{Counter, run_seeds};
+
+#[test]
+fn promises_are_kept() {
+    let (wrong, figures) = run_seeds(1, 30, |seed| run(seed, Planted::Nothing));
+    assert!(wrong.is_empty(), "{wrong:#?}");
+
+    // Make sure that the runs have really met these events.
+    for counter in [
+        Counter::Answered,
+        Counter::BusyAnswers,
+        Counter::CachedAnswers,
+        Counter::MemoryAnswers,
+        Counter::Refused,
+        Counter::EndpointsJudged,
+        Counter::StatesJudged,
+        Counter::Changes,
+        Counter::Crashes,
+        Counter::Reinstallations,
+    ] {
+        assert!(figures.of(counter) >= 10, "{counter:?}:\n{figures}");
+    }
+}
+
+/// Each of these seeds needs a rare order of events. They change their meaning if the simulation draws other numbers.
+#[test]
+fn promises_are_kept_in_rare_cases() {
+    for (seed, case) in [(122, "a lagging server filters another instance"), (143, "it answers after a restart")] {
+        assert_eq!(run(seed, Planted::Nothing).breaches, [""; 0], "{case}");
+    }
+}
+
+#[test]
+fn broken_rules_are_noticed() {
+    for (planted, word) in Planted::ALL {
+        assert!(planted.find_breach(word).is_some(), "{planted:?} goes unnoticed");
+    }
+}
+
+#[test]
+fn a_seed_replays_exactly() {
+    assert_eq!(run(1, Planted::Nothing), run(1, Planted::Nothing));
+}
