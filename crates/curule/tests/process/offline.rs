@@ -8,6 +8,7 @@ use conformance::{Agent, Answer, free_port, json};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
+use crate::cluster_acl::{ACL, token};
 use crate::fixture::{FAST, Fixture, RECOVERY, all_know_the_leader, client, client_home, leading, server, server_home};
 use crate::harness::{Home, Process, wait_until, wait_within};
 use crate::wrong_clock::WrongClock;
@@ -152,8 +153,10 @@ fn no_lookup_fails_and_none_keeps_a_dead_instance() {
     one.1.put("/v1/agent/service/deregister/web", "").send();
     set_check(&two, "warn");
     wait_until("only an instance with a warning is left", || {
-        by_dns(&asker, "web.service.consul") == "2" && of_rows(&asker.get(WEB).json()).is_empty()
+        by_dns(&asker, "web.service.consul") == "2" && asker.get(WEB).send().code == 500
     });
+    set_check(&two, "pass");
+    await_instances(&asker, "2");
 
     for path in others {
         assert_eq!(asker.get(path).status(200).header("X-Consul-Knownleader"), "false");
@@ -163,7 +166,7 @@ fn no_lookup_fails_and_none_keeps_a_dead_instance() {
     assert_eq!(asker.dig("web.service.consul", "SRV").edns(1232).tcp().ask().options, STALE_ANSWER);
     assert_eq!(asker.dig("web.service.consul", "A").edns(1232).ask().options, STALE_ANSWER);
     assert_eq!(asker.dig("unknown.service.consul", "A").ask().code, SERVFAIL);
-    for refused in ["passing", "passing&consistent", "passing&max_stale=1ms"] {
+    for refused in ["passing", "passing&consistent", "passing&max_stale=1ms", "stale&filter=Service.Port==1"] {
         asker.get(format!("/v1/health/service/web?{refused}")).status(500);
     }
     home.logged("discovery is answered from what this agent last saw");
@@ -461,7 +464,7 @@ fn what_a_server_has_taken_away_does_not_come_back_in_another_form() {
     let _homes = kill(servers);
     let agent = home.start_alone();
     for form in old_forms.into_iter().chain(["stale&passing"]) {
-        assert_eq!([ROOT, secret].map(|token| ask(&agent, token, form).unwrap()), ["1", ""], "{form}");
+        assert_eq!([ROOT, secret].map(|token| ask(&agent, token, form)), [Some("1".into()), None], "{form}");
     }
 }
 
@@ -482,4 +485,59 @@ fn a_dead_node_and_an_old_port_stay_hidden_when_a_restarted_server_lists_them() 
         std::thread::sleep(Duration::from_millis(200));
         !of_rows(&server.get(WEB).json()).contains('2')
     });
+}
+
+#[test]
+fn a_deployment_never_empties_a_service_and_default_reads_can_fall_back() {
+    let servers = lone_server("");
+    let hosts = [host(1, &servers)];
+    let (home, asker) = client("asker", "offline_discovery { default_reads = true }", &servers);
+    wait_until("the asker has joined", || asker.get(WEB).send().code == 200);
+    await_instances(&asker, "1");
+    await_saved(&home, 1);
+    await_known_to(&hosts);
+    let _homes = kill(servers);
+
+    let deploy = |id: &str, port: u16| {
+        let service = json!({"ID": id, "Name": "web", "Address": "10.0.0.1", "Port": port});
+        hosts[0].1.put_json("/v1/agent/service/register", &service).status(200);
+    };
+    deploy("web", 81);
+    wait_until("the asker cannot know", || asker.dig("web.service.consul", "A").ask().code == SERVFAIL);
+    asker.get(WEB).status(500).contains("knows no current instance");
+
+    deploy("new", 80);
+    wait_until("the endpoint serves again", || asker.get(WEB).send().code == 200);
+    let answer = asker.get("/v1/health/service/web?passing").status(200);
+    assert_eq!((&*of_rows(&answer.json()), answer.header("X-Consul-Knownleader")), ("1", "false"));
+    for strict in ["leader", "consistent"] {
+        asker.get(format!("/v1/health/service/web?passing&{strict}")).status(500);
+    }
+}
+
+#[test]
+fn heartbeats_go_on_beside_a_frozen_server_and_after_a_restart() {
+    for policy in ["extend-cache", "async-cache"] {
+        let servers = lone_server(ACL);
+        let config = format!(
+            r#"{SLOW_TO_JUDGE} acl {{ token_ttl = "1ms" down_policy = "{policy}" }} limits {{ rpc_client_timeout = "1h" }}"#
+        );
+        let home = client_home("c1", ACL, &servers).config(&config);
+        let agent = home.start();
+        let secret = token(&servers[0].1, "web", r#"service "web" { policy = "write" }"#);
+        let service = json!({"Name": "web", "Check": {"TTL": "1h", "Status": "passing"}});
+        agent.put_json("/v1/agent/service/register", &service).header("X-Consul-Token", &secret).status(200);
+
+        let order = |agent: &Agent, verb: &str, secret: &str| {
+            agent.put(format!("/v1/agent/check/{verb}/service:web"), "").header("X-Consul-Token", secret).send().code
+        };
+        servers[0].1.signal(Signal::SIGSTOP);
+        assert_eq!([(); 20].map(|()| order(&agent, "pass", &secret)), [200; 20]);
+
+        let _homes = kill(servers);
+        agent.crash();
+        let agent = home.start_alone();
+        let orders = [("pass", &*secret), ("pass", "other"), ("deregister", &secret)];
+        assert_eq!(orders.map(|(verb, secret)| order(&agent, verb, secret)), [200, 403, 403]);
+    }
 }
