@@ -66,8 +66,8 @@ pub(crate) fn run(name: &str, arguments: &[String]) -> u8 {
     match tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("curule").build() {
         Ok(tokio) => {
             let code = tokio.block_on(serve(flags, arguments.to_vec(), inherited));
-            // After a second signal to stop, do not wait for tasks that are still running.
-            tokio.shutdown_background();
+            // Dropping the tasks kills the programs of checks. A blocked thread may never end.
+            tokio.shutdown_timeout(Duration::from_secs(1));
             code
         }
         Err(error) => {

@@ -32,6 +32,8 @@ pub(super) struct Attempt {
     pub verdict: Verdict,
     pub lingering: Option<Lingering>,
     pub has_hung: bool,
+    /// How long it took, unless it has failed.
+    pub usual: Duration,
     /// The failure may be the agent's own: it was paused, or could open no file.
     pub is_doubtful: bool,
 }
@@ -65,9 +67,9 @@ impl Attempts {
     }
 
     /// `None` if the run had to give up its place.
-    pub(super) async fn run(&self, probe: &Probe, place: Place<'_>) -> Option<Attempt> {
+    pub(super) async fn run(&self, probe: &Probe, place: Place<'_>, usual: Duration) -> Option<Attempt> {
         let began = Instant::now();
-        let Some((verdict, lingering)) = place.hold(probe.run()).await else {
+        let Some((verdict, lingering)) = place.hold(usual, probe.run()).await else {
             self.note(Start::WithoutFiles);
             return None;
         };
@@ -82,6 +84,7 @@ impl Attempts {
         Some(Attempt {
             verdict,
             lingering,
+            usual: if has_failed { Duration::ZERO } else { took },
             has_hung: took >= probe.timeout() || (has_failed && took >= BRIEF),
             is_doubtful: lacks_files || (has_failed && took.saturating_sub(probe.timeout()) >= OVERTIME),
         })

@@ -125,7 +125,7 @@ fn run(job: Job, context: &ProbeContext, attempts: Arc<Attempts>) -> impl Future
 
         sleep_until(due).await;
         let place = timeout(PLACE_WAIT, attempts.place(&probe, due, interval, has_hung)).await.ok()?;
-        let attempt = attempts.run(&probe, place).await?;
+        let attempt = attempts.run(&probe, place, Duration::ZERO).await?;
 
         let result = result_of(&attempt.verdict);
         let output = output::head(&attempt.verdict.output, 2 * output::DEFAULT_BYTES_MAX);

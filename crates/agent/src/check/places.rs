@@ -59,14 +59,14 @@ impl Places {
 }
 
 impl Place<'_> {
-    /// `None` if the run had to give up its place.
-    pub(super) async fn hold<T>(self, run: impl Future<Output = T>) -> Option<T> {
+    /// `None` if the run had to give up its place. `usual` is the time of its last success.
+    pub(super) async fn hold<T>(self, usual: Duration, run: impl Future<Output = T>) -> Option<T> {
         let mut run = pin!(run);
         let Some(places) = self.lender else { return Some(run.await) };
 
         // Each run ends at its timeout.
         loop {
-            if let Ok(result) = timeout(BRIEF, &mut run).await {
+            if let Ok(result) = timeout(BRIEF.max(2 * usual), &mut run).await {
                 return Some(result);
             }
             if places.reserve.available_permits() < places.reserved() / 2 {
@@ -99,10 +99,14 @@ mod tests {
         let mut others = take_all(&places, false);
         assert_eq!([hung_before.len(), others.len()], [12, 4]);
 
+        let as_usual = others.remove(0).hold(30 * BRIEF, tokio::time::sleep(3 * BRIEF));
+        assert_eq!(as_usual.await, Some(()));
+        others.extend(take_all(&places, false));
+
         for place in others.drain(..2) {
-            assert_eq!(tokio::time::timeout(300 * BRIEF, place.hold(pending::<()>())).await, Ok(None));
+            assert_eq!(tokio::time::timeout(300 * BRIEF, place.hold(BRIEF, pending::<()>())).await, Ok(None));
         }
         let slow = tokio::time::sleep(3 * BRIEF);
-        assert_eq!(others.remove(0).hold(slow).await, Some(()), "half of the reserve is free again");
+        assert_eq!(others.remove(0).hold(BRIEF, slow).await, Some(()), "half of the reserve is free again");
     }
 }

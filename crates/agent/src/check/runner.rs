@@ -97,6 +97,7 @@ impl Runner {
             let mut pause = schedule.first_delay;
             let mut next_pause = schedule.second_delay;
             let mut has_hung = false;
+            let mut usual = Duration::ZERO;
             let mut doubted_since = None;
             loop {
                 let sleep = tokio::time::sleep(pause);
@@ -104,7 +105,8 @@ impl Runner {
                 sleep.await;
 
                 let place = attempts.place(&probe, due, schedule.interval, has_hung).await;
-                let attempt = attempts.run(&probe, place).await;
+                let attempt = attempts.run(&probe, place, usual).await;
+                usual = attempt.as_ref().map_or(Duration::ZERO, |attempt| attempt.usual);
                 has_hung = attempt.as_ref().is_none_or(|attempt| attempt.has_hung);
                 pause = REPEAT_PAUSE;
                 let Some(Attempt { verdict, lingering, is_doubtful, .. }) = attempt else { continue };
