@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cluster::LocalServer;
 use cluster::unsynced::{Message, OwnInstances};
+use futures_util::future::join_all;
 use gossip::serf::consul;
 use gossip::serf::member::{Member, MemberStatus};
 use rand::seq::IteratorRandom as _;
@@ -110,6 +111,13 @@ async fn review_added_checks(agent: &Agent, written: &Notify) {
             let members = agent.lan_view().unwrap_or_default();
             let nodes = unsynced::nodes(&leader.state()).into_iter().choose_multiple(&mut rand::rng(), REVIEWED_MAX);
             packets.extend(nodes.iter().flat_map(|node| questions(leader, &members, node)));
+
+            // An agent that has gone back to an older release cannot say that its instance has recovered.
+            let older = members.iter().filter(|member| member.status == MemberStatus::Alive && !takes_part(member));
+            for member in older.filter(|member| nodes.contains(&member.name)) {
+                let questions = leader.question_agent(&member.name, member.tag("id"));
+                join_all(questions.iter().filter_map(|question| leader.take_answer(&question.withdrawal()))).await;
+            }
         }
 
         if packets.is_empty() {

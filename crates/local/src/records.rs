@@ -192,8 +192,19 @@ impl Local {
     /// The same for the checks of one service alone, or with an empty ID for those of the node.
     #[must_use]
     pub fn known_status(&self, service_id: &str) -> Option<Status> {
-        let statuses = self.checks_of(service_id).map(|own| (own.basis != Basis::Awaited).then(|| own.status()));
+        let statuses = self.checks_of(service_id).map(|own| self.is_certain(own).then(|| own.status()));
         statuses.fold(Some(Status::Passing), worse)
+    }
+
+    /// An alias of another node is also critical if no server answers. So is a sidecar's alias of its service then.
+    fn is_certain(&self, own: &LocalCheck) -> bool {
+        let may_lack_servers = |own: &LocalCheck| {
+            own.status() == Status::Critical && own.definition.as_ref().is_some_and(|own| !own.alias_node.is_empty())
+        };
+        let target = own.definition.as_ref().map(|own| own.alias_service.as_str()).filter(|id| !id.is_empty());
+
+        let mut involved = target.into_iter().flat_map(|id| self.checks_of(id).chain(self.checks_of(""))).chain([own]);
+        own.basis != Basis::Awaited && !involved.any(may_lack_servers)
     }
 
     /// The IDs of the services that were removed here, and may still be in the catalog.

@@ -50,6 +50,14 @@ pub(super) enum Standing {
     Gone,
 }
 
+impl Question {
+    /// The answer that removes all added checks.
+    #[must_use]
+    pub fn withdrawal(&self) -> Answer {
+        Answer { number: self.number, lag_s: 0, instances: vec![Standing::Passing; self.instances.len()] }
+    }
+}
+
 impl Message {
     #[must_use]
     pub fn is_in(packet: &[u8]) -> bool {

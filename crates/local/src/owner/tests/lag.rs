@@ -56,3 +56,15 @@ fn a_check_that_the_leader_has_added_stays_until_the_catalog_has_the_truth() {
     });
     assert_eq!(listings, ["web _unsynced:web=critical web-ttl=critical", "web web-ttl=critical"]);
 }
+
+#[test]
+fn an_alias_that_may_only_lack_servers_makes_no_instance_critical() {
+    let mut rig = Rig::new();
+    rig.ask(register(json!({"Name": "web", "Check": {"AliasNode": "other"}})));
+    rig.ask(register(json!({"Name": "sidecar", "Check": {"AliasService": "web"}})));
+
+    for (result, expected) in [(Status::Passing, Some(Status::Passing)), (Status::Critical, None)] {
+        rig.result(0, result);
+        assert_eq!(["web", "sidecar"].map(|id| rig.owner.local().known_status(id)), [expected; 2]);
+    }
+}
