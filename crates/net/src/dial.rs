@@ -349,6 +349,16 @@ impl DialError {
         DialError { network, address: Some(address), cause: DialCause::Connect(error) }
     }
 
+    /// Whether this machine has no route to the address. The error alone does not tell that from a dead host.
+    pub async fn lacks_route(&self) -> bool {
+        let is_unclear =
+            matches!(&self.cause, DialCause::Connect(error) if error.kind() == io::ErrorKind::HostUnreachable);
+        match self.address.as_ref().filter(|_| is_unclear).and_then(|address| address.parse().ok()) {
+            Some(target) => udp_socket(target).await.is_err(),
+            None => false,
+        }
+    }
+
     pub fn is_timeout(&self) -> bool {
         match &self.cause {
             DialCause::Timeout => true,

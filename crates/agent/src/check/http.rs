@@ -48,7 +48,7 @@ impl Http {
         };
         let mut response = match sent {
             Ok(response) => response,
-            Err(error) => return Verdict::failed(error.to_string(), obstacle::of_request(&error.cause)),
+            Err(error) => return Verdict::failed(error.to_string(), obstacle::of_request(&error.cause).await),
         };
         let mut tail = Tail::new(self.output_bytes_max);
         // Compat: a body that breaks off or trickles beyond the timeout does not change the verdict.

@@ -3,18 +3,22 @@
 use std::io::{self, ErrorKind};
 
 use local::check::Obstacle;
-use net::dial::DialCause;
+use net::dial::{DialCause, DialError};
 use net::http_client::Cause;
 use net::names::NameError;
 
-pub(super) fn of_request(cause: &Cause) -> Option<Obstacle> {
+pub(super) async fn of_request(cause: &Cause) -> Option<Obstacle> {
     match cause {
-        Cause::Dial(error) | Cause::Proxy(error) => of_dial(&error.cause),
+        Cause::Dial(error) | Cause::Proxy(error) => of_dial(error).await,
         _ => None,
     }
 }
 
-pub(super) fn of_dial(cause: &DialCause) -> Option<Obstacle> {
+pub(super) async fn of_dial(error: &DialError) -> Option<Obstacle> {
+    if error.lacks_route().await { Some(Obstacle::NoRoute) } else { of_cause(&error.cause) }
+}
+
+pub(super) fn of_cause(cause: &DialCause) -> Option<Obstacle> {
     match cause {
         DialCause::Connect(error) => of_system(error),
         DialCause::Lookup { reason, .. } => match reason {
@@ -28,11 +32,12 @@ pub(super) fn of_dial(cause: &DialCause) -> Option<Obstacle> {
     }
 }
 
-/// `HostUnreachable` is no obstacle: that is how a dead machine on the same link looks.
+/// `HostUnreachable` is no obstacle: that is how a dead machine on the same link looks. A `blackhole` route gives `InvalidInput`.
 pub(super) fn of_system(error: &io::Error) -> Option<Obstacle> {
     match error.kind() {
         _ if platform::files::is_out_of_descriptors(error) => Some(Obstacle::NoFiles),
         ErrorKind::NetworkUnreachable
+        | ErrorKind::InvalidInput
         | ErrorKind::NetworkDown
         | ErrorKind::AddrNotAvailable
         | ErrorKind::PermissionDenied => Some(Obstacle::NoRoute),

@@ -28,8 +28,8 @@ impl Ping {
                 return self
                     .failure("the agent's group is not in net.ipv4.ping_group_range", Some(Obstacle::Forbidden));
             }
-            Ok(Err(error)) => return self.failure(&error, obstacle::of_system(&error)),
-            Err(cause) => return self.failure(&cause, obstacle::of_dial(&cause)),
+            Ok(Err(error)) => return self.failure(&error, obstacle::of_system(&error).or(Some(Obstacle::NoRoute))),
+            Err(cause) => return self.failure(&cause, obstacle::of_cause(&cause)),
         };
 
         match timeout_at(deadline, socket.until_reply(rand::random())).await {

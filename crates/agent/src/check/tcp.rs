@@ -50,12 +50,18 @@ pub(super) async fn connect(
     networks: &Networks,
 ) -> Result<dial::Stream, ConnectError> {
     let started = Instant::now();
-    let stream = dial::tcp_within(address, Some(timeout), networks).await.map_err(|error| ConnectError {
-        text: error.to_string(),
-        in_handshake: false,
-        timed_out: error.is_timeout(),
-        obstacle: obstacle::of_dial(&error.cause),
-    })?;
+    let stream = match dial::tcp_within(address, Some(timeout), networks).await {
+        Ok(stream) => stream,
+        Err(error) => {
+            let obstacle = obstacle::of_dial(&error).await;
+            return Err(ConnectError {
+                text: error.to_string(),
+                in_handshake: false,
+                timed_out: error.is_timeout(),
+                obstacle,
+            });
+        }
+    };
     let Some(tls) = tls else {
         return Ok(stream);
     };

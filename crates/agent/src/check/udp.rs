@@ -33,8 +33,10 @@ impl Udp {
     /// Sends an empty datagram and waits for anything to come back.
     async fn exchange(&self) -> Result<(), Verdict> {
         let deadline = Instant::now() + self.timeout;
-        let socket = dial::udp(&self.address, Some(self.timeout), &self.networks).await;
-        let socket = socket.map_err(|error| Verdict::failed(error.to_string(), obstacle::of_dial(&error.cause)))?;
+        let socket = match dial::udp(&self.address, Some(self.timeout), &self.networks).await {
+            Ok(socket) => socket,
+            Err(error) => return Err(Verdict::failed(error.to_string(), obstacle::of_dial(&error).await)),
+        };
 
         let end = |address: std::io::Result<std::net::SocketAddr>| address.map(|a| a.to_string()).unwrap_or_default();
         let route = format!("udp {}->{}", end(socket.local_addr()), end(socket.peer_addr()));

@@ -173,7 +173,8 @@ impl Entry {
             Some(_) => AGENT_WAIT,
         };
         let is_due = self.end().is_some_and(|end| end + wait <= now);
-        if is_due && self.round.is_complete() && !is_gathering {
+        let is_blind = self.reached_by.as_ref().is_some_and(|agent| self.round.has_report_of(agent));
+        if is_due && self.round.is_complete() && !is_gathering && !is_blind && !self.round.doubts_name() {
             return Some(Action::RemoveService);
         }
         self.publish(verdict, now)

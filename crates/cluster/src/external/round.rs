@@ -67,6 +67,11 @@ impl Round {
         self.with(RunResult::Critical).chain(self.with(RunResult::NoSuchName)).any(|witness| witness == agent)
     }
 
+    /// Whether only the name is missing, and an agent could not look it up.
+    pub(super) fn doubts_name(&self) -> bool {
+        self.first(RunResult::Critical).is_none() && self.first(RunResult::Unknown).is_some()
+    }
+
     /// Whether the most telling run has hung. An agent drops a run that hangs while it is short of files.
     pub(super) fn has_hung(&self) -> bool {
         let order = [RunResult::Passing, RunResult::Warning, RunResult::Critical, RunResult::Unknown];

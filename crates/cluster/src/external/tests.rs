@@ -375,3 +375,16 @@ fn a_run_is_handed_out_before_it_is_due() {
     assert_eq!(world.runs["0"], due + Duration::from_secs(60));
     assert!(world.now < world.runs["0"]);
 }
+
+#[test]
+fn a_service_stays_if_the_agent_that_could_tell_is_blind() {
+    for (reaching, other) in [(Unknown, Critical), (NoSuchName, Unknown)] {
+        let mut world = World::new(&["a", "b"]).with_checks(1, PASSING, "1s");
+        world.set(&["b"], Some(other));
+        world.run(15);
+
+        world.set(&["a"], Some(reaching));
+        world.run(120);
+        assert_eq!(world.count(CRITICAL, ""), 1);
+    }
+}

@@ -9,6 +9,7 @@ use crate::cluster_acl::{ACL, token};
 use crate::commands::run;
 use crate::fixture::{Fixture, client, leading, server};
 use crate::harness::{Home, Process, wait_until, wait_within};
+use crate::netns::{self, in_own_network};
 use crate::streams::Stream;
 use crate::target::{OK, Target};
 
@@ -259,4 +260,22 @@ fn only_a_token_that_may_write_a_check_sees_its_headers() {
             check("a stream's change", stream.event());
         }
     }
+}
+
+#[test]
+fn an_agent_without_a_route_is_no_witness() {
+    in_own_network("external_checks::an_agent_without_a_route_is_no_witness", |_| {
+        let home = Home::dev().config(r#"external_checks { enabled = true allowed_cidrs = ["10.9.0.0/24"] }"#);
+        let agent = home.start();
+        for (number, route) in (1..).zip(["unreachable", "blackhole", "prohibit"]) {
+            netns::run(&format!("ip route add {route} 10.9.0.{number}"));
+            for (kind, scheme) in [("HTTP", "http://"), ("TCP", ""), ("UDP", "")] {
+                register(&agent, &format!("{route}-{kind}"), "", &json!({kind: format!("{scheme}10.9.0.{number}:80")}));
+            }
+        }
+
+        wait_within(PATIENCE, "each check says so", || {
+            checks(&agent, "far").iter().filter(|check| says(check, "critical", "No agent could find out")).count() == 9
+        });
+    });
 }
