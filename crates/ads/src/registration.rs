@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use acl::{AllowAll, Authorizer, Secret};
 use agent::Agent;
-use cluster::follow::Follow;
+use cluster::route::follow::Follow;
 use cluster::{Backoff, LocalServer};
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use acl::{AllowAll, Authorizer, Secret};
 use agent::{Agent, LeafRequest, LeafSubject, Watched};
-use cluster::follow::{Failure, Follow};
+use cluster::route::follow::{Failure, Follow};
 use cluster::rpc::RpcQuery;
 use cluster::{Backoff, Cluster, Error, LocalServer};
 use futures_util::future::BoxFuture;

@@ -10,7 +10,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::follow::Follow;
+use cluster::route::follow::Follow;
 use cluster::{Backoff, Error};
 use local::owner::Input;
 use server::{ReadMode, ReadOptions};

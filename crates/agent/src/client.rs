@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use cluster::Servers;
-use cluster::route::KnownServer;
+use cluster::route::router::KnownServer;
 use futures_util::future::join_all;
 use gossip::serf::consul;
 use gossip::serf::identity::{Allegiance, Choice, Identity};

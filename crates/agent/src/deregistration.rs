@@ -1,13 +1,13 @@
 //! The agents' part in removing a service through another agent: the leader gossips a ticket, and the owner acts on it.
 //!
-//! Not here: the orders and their permissions (`cluster::deregistration`).
+//! Not here: the orders and their permissions (`cluster::features::deregistration`).
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use acl::{AllowAll, Authorizer};
 use cluster::LocalServer;
-use cluster::deregistration::{Announcement, TakeOrder};
+use cluster::features::deregistration::{Announcement, TakeOrder};
 use gossip::serf::consul::CURULE_LEVEL_TAG;
 use gossip::serf::member::MemberStatus;
 use local::change::Change;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::LocalServer;
-use cluster::migration::{ConsulServer, Pool};
+use cluster::features::migration::{ConsulServer, Pool};
 use futures_util::future::join_all;
 use gossip::serf::consul::{self, Migrating};
 use gossip::serf::member::{Member, MemberStatus};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use acl::{Access, Authorizer, Need, Resource};
-use cluster::rpc::Call;
+use cluster::serve::Call;
 use cluster::{Error, MethodSpec, RateClass};
 use serde::{Deserialize, Serialize};
 use state::Level;

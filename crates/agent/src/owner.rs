@@ -43,7 +43,7 @@ impl Agent {
     /// Changes the services or checks. It returns when the change is stored and the catalog has it, or when the servers
     /// do not answer.
     pub async fn change(&self, change: Change, may: &Arc<dyn Authorizer>) -> Result<(), Error> {
-        cluster::audit::report(|| crate::audit::object_of(&change, &self.settings().node_name));
+        cluster::rpc::audit::report(|| crate::audit::object_of(&change, &self.settings().node_name));
         let registered = match &change {
             Change::RegisterService { definition: own, .. } => {
                 Some(if own.id.is_empty() { &own.name } else { &own.id }.clone())

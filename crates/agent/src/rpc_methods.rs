@@ -3,7 +3,8 @@
 //! Not here: methods that access the state (`cluster::rpc`).
 
 use acl::{Need, Resource};
-use cluster::rpc::{Call, LIST_DATACENTERS, Method};
+use cluster::rpc::LIST_DATACENTERS;
+use cluster::serve::{Call, Method};
 use cluster::{Error, MethodSpec};
 use gossip::serf::consul;
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,6 @@
 //! Reads the versions of servers from their gossip tags.
 
-use cluster::versions::{Advertised, Version};
+use cluster::rpc::versions::{Advertised, Version};
 use gossip::serf::consul;
 use gossip::serf::member::{Member, MemberStatus};
 

@@ -1,13 +1,13 @@
 //! Tells the servers through gossip that this agent cannot bring the catalog up to date, and answers the leader's
 //! questions. On the leader, it asks them.
 //!
-//! Not here: what the messages mean (`cluster::unsynced`).
+//! Not here: what the messages mean (`cluster::features::unsynced`).
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use cluster::LocalServer;
-use cluster::unsynced::{Message, OwnInstances};
+use cluster::features::unsynced::{Message, OwnInstances};
 use futures_util::future::join_all;
 use gossip::serf::consul;
 use gossip::serf::member::{Member, MemberStatus};

@@ -10,7 +10,7 @@
 //! - It gives up for a Consul leader only before `finish`, and only if that is a known server with the shared log.
 //! - It raises Consul's term only if a majority has no leader, or if Consul's leader asks it to.
 //!
-//! Not here: sockets and clocks (`cluster::migration`), and what the entries mean (`replica::migration`).
+//! Not here: sockets and clocks (`cluster::features::migration`), and what the entries mean (`replica::migration`).
 
 mod configuration;
 mod election;

@@ -4,7 +4,7 @@
 //! No error contains a private key.
 //!
 //! Not here: what is stored (`state::ca`), authorization of requests (`state::ca::admit`), key generation and Vault
-//! (`cluster::ca`), the cache of leaf certificates (`agent::ca`).
+//! (`cluster::features::ca`), the cache of leaf certificates (`agent::ca`).
 
 mod certificate;
 mod csr;

@@ -10,62 +10,27 @@
 
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests may block"))]
 
-pub mod audit;
-pub mod auth_method;
-mod backoff;
-pub mod backups;
-pub mod ca;
-mod call;
-mod catch_up;
-pub mod checkup;
 mod client;
-mod coordinates;
-pub mod deregistration;
-mod digest;
-pub mod endpoint;
-mod error;
-pub mod external;
-mod failover;
-mod federation;
-mod federation_state;
-pub mod follow;
-mod freshness;
-pub mod grpc;
-mod handle;
-mod leading;
-pub mod limits;
-mod local;
-pub mod lookup;
-mod method;
-pub mod migration;
-mod mirror;
-mod operator;
-pub mod peering;
-mod read;
-mod replication;
-mod reuse;
+pub mod features;
 pub mod route;
 pub mod rpc;
-mod servers;
-mod streaming;
+pub mod serve;
 #[cfg(test)]
 mod tests;
-mod timer;
-pub mod unsynced;
-pub mod versions;
+pub mod tokens;
 
 pub use answers::CacheControl;
 
-pub use crate::backoff::Backoff;
 pub use crate::client::{Cached, ClientAnswers, Held, Leeway, Offline, Rendering};
-pub use crate::coordinates::CoordinateBatches;
-pub use crate::error::{Error, shortened};
-pub use crate::federation::FederationSettings;
-pub use crate::handle::Cluster;
-pub use crate::local::{LocalServer, Settings};
-pub use crate::method::{Arguments, Audited, Caching, Cost, HandledBy, MethodSpec, Owner, RateClass};
-pub use crate::mirror::{Mirror, MirrorList, MirrorStatus};
-pub use crate::read::{Answered, Read};
-pub use crate::replication::TableStatus;
-pub use crate::servers::{Datacenters, Servers};
-pub use crate::timer::RPC_CALL_METRIC;
+pub use crate::features::coordinates::CoordinateBatches;
+pub use crate::features::mirror::{Mirror, MirrorList, MirrorStatus};
+pub use crate::features::replication::TableStatus;
+pub use crate::route::federation::FederationSettings;
+pub use crate::route::handle::Cluster;
+pub use crate::route::local::{LocalServer, Settings};
+pub use crate::route::read::{Answered, Read};
+pub use crate::route::servers::{Datacenters, Servers};
+pub use crate::route::timer::RPC_CALL_METRIC;
+pub use crate::rpc::backoff::Backoff;
+pub use crate::rpc::error::{Error, shortened};
+pub use crate::rpc::method::{Arguments, Audited, Caching, Cost, HandledBy, MethodSpec, Owner, RateClass};

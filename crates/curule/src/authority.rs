@@ -1,7 +1,7 @@
 //! The settings of a server's certificate authority, from the `connect` block.
 
 use ca::settings::{AWS, BUILT_IN, Settings, Written};
-use cluster::ca::CaSettings;
+use cluster::features::ca::CaSettings;
 use config::Runtime;
 use serde_json::Value;
 use state::ca::Config;

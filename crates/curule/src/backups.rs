@@ -1,6 +1,6 @@
 //! The `backups` block. A wrong setting stops the agent, which would otherwise run without backups.
 
-use cluster::backups::BackupSettings;
+use cluster::features::backups::BackupSettings;
 use config::runtime::Runtime;
 use wire::duration::GoDuration;
 

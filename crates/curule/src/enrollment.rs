@@ -5,7 +5,7 @@ use agent::Agent;
 use agent::enrollment::message::{Acl, Config, Encryption, Gossip, Tls};
 use agent::enrollment::{Credential, Enrollment, EnrollmentSettings, Registrar};
 use ca::Names;
-use cluster::auth_method::Introductions;
+use cluster::tokens::auth_method::Introductions;
 use config::sources::Source;
 use config::{Format, Runtime};
 use net::tls::enrolled::IssuedIdentity;

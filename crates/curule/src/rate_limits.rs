@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster::Cluster;
-use cluster::limits::{CallLimits, Rate, RequestLimits};
+use cluster::rpc::limits::{CallLimits, Rate, RequestLimits};
 use config::Runtime;
 
 /// The default of `cache.entry_fetch_max_burst`.

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use agent::Agent;
-use cluster::audit::{self, Audit, Protocol};
-use cluster::rpc::{Dispatcher, Methods, RpcClient};
+use cluster::rpc::RpcClient;
+use cluster::rpc::audit::{self, Audit, Protocol};
+use cluster::serve::{Dispatcher, Methods};
 use cluster::{Cluster, LocalServer, Servers};
 use config::runtime::{Listen, Runtime};
 use net::grpc;

@@ -11,7 +11,7 @@ use acl::DefaultPolicy;
 use agent::{logbook, telemetry};
 use api::http::SocketOwner;
 use cluster::rpc::RpcClient;
-use cluster::{lookup::DownPolicy, lookup::LookupSettings};
+use cluster::tokens::lookup::{DownPolicy, LookupSettings};
 use config::runtime::{Gossip, Join, RecursorStrategy, Runtime, Tls, UnixSockets};
 use go::Cidr;
 use gossip::memberlist;
@@ -71,7 +71,7 @@ fn acls(runtime: &Runtime) -> Option<DefaultPolicy> {
 }
 
 /// The cache for tokens that are resolved remotely. An unknown down policy fails with Consul's error.
-pub(crate) fn lookups(runtime: &Runtime) -> Result<cluster::lookup::TokenCache, String> {
+pub(crate) fn lookups(runtime: &Runtime) -> Result<cluster::tokens::lookup::TokenCache, String> {
     let down = match runtime.acl.down_policy.as_str() {
         "allow" => DownPolicy::Allow,
         "deny" => DownPolicy::Deny,
@@ -80,7 +80,7 @@ pub(crate) fn lookups(runtime: &Runtime) -> Result<cluster::lookup::TokenCache, 
         other => return Err(format!("Unsupported down ACL policy: {other}")),
     };
     let role_ttl = if runtime.merged.has("acl.role_ttl") { runtime.acl.role_ttl } else { runtime.acl.policy_ttl };
-    Ok(cluster::lookup::TokenCache::new(LookupSettings {
+    Ok(cluster::tokens::lookup::TokenCache::new(LookupSettings {
         enabled: runtime.acl.enabled,
         default: default_policy(runtime),
         down,
@@ -155,7 +155,7 @@ pub(crate) fn cluster(runtime: &Runtime, for_peers: Option<IssuedIdentity>) -> R
         ca: crate::authority::settings(runtime)?,
         coordinates: coordinates(runtime),
         backups: crate::backups::settings(runtime)?,
-        peering: cluster::peering::PeeringSettings {
+        peering: cluster::features::peering::PeeringSettings {
             identity: for_peers,
             locality: locality(runtime).map(|Locality { region, zone }| RemoteLocality { region, zone }),
         },

@@ -6,7 +6,7 @@
 //! Invariants: a command that is applied while Curule is not in charge changes nothing, and is answered with
 //! [`Error::NotLeader`]. So the order of the log alone decides which writes precede a roll-back.
 //!
-//! Not here: running the bridge (`cluster::migration`).
+//! Not here: running the bridge (`cluster::features::migration`).
 
 use std::borrow::Cow;
 

@@ -1,6 +1,6 @@
 //! A server's part in a live migration: storing the bridge's steps, and telling the others what has changed.
 //!
-//! Not here: what the steps mean (`replica::migration`), and the bridge itself (`cluster::migration`).
+//! Not here: what the steps mean (`replica::migration`), and the bridge itself (`cluster::features::migration`).
 
 use std::sync::atomic::Ordering;
 

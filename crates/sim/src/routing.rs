@@ -9,8 +9,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use ::cluster::Error;
-use ::cluster::limits::Exceeded;
-use ::cluster::route::{Contact, KnownServer, Leader, Patience, Plan, Router, Step, Target, View};
+use ::cluster::route::router::{Contact, KnownServer, Leader, Patience, Plan, Router, Step, Target, View};
+use ::cluster::rpc::limits::Exceeded;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 

@@ -1,4 +1,4 @@
-//! Writes the audit log to its file, and records gRPC calls. The events are in `cluster::audit`.
+//! Writes the audit log to its file, and records gRPC calls. The events are in `cluster::rpc::audit`.
 
 mod recent;
 
@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use acl::Secret;
-use cluster::audit::{Audit, Line, Object, Operation, Protocol, Settings, either};
+use cluster::rpc::audit::{Audit, Line, Object, Operation, Protocol, Settings, either};
 use futures_util::future::BoxFuture;
 use http::HeaderMap;
 use local::change::Change;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use acl::Secret;
 use ca::{Certificate, Csr, KeyKind, Names, SpiffeId, Subject};
-use cluster::ca::{Sign, begins_later, generate_key};
+use cluster::features::ca::{Sign, begins_later, generate_key};
 use cluster::{Cluster, Error};
 use metrics::{Label, counter, gauge};
 use server::wall_clock;

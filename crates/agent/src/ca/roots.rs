@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use cluster::follow::{Failure, Follow};
+use cluster::route::follow::{Failure, Follow};
 use cluster::{Backoff, Cluster};
 use futures_util::TryFutureExt as _;
 use state::ca::Roots;

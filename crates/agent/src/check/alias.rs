@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use cluster::follow::Follow;
+use cluster::route::follow::Follow;
 use cluster::{Backoff, Error};
 use local::check::alias::{Alias, TargetCheck};
 use state::Index;

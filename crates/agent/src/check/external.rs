@@ -3,13 +3,13 @@
 //! Invariants: a check connects only to the allowed networks, also after a redirect. It uses no proxy, and does not show
 //! the agent's certificate, because a caller has chosen its address.
 //!
-//! Not here: schedules, confirmations and writes (`cluster::external`).
+//! Not here: schedules, confirmations and writes (`cluster::features::external`).
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::Error;
-use cluster::external::{FetchChecks, JOBS_MAX, Job, Report, RunResult};
+use cluster::features::external::{FetchChecks, JOBS_MAX, Job, Report, RunResult};
 use local::check::Obstacle;
 use net::http_client::Proxies;
 use tokio::task::JoinSet;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use cluster::Error;
-use cluster::follow::Follow;
+use cluster::route::follow::Follow;
 use local::check::alias::{Alias, TargetCheck};
 use local::check::definition::Kind;
 use local::owner::Run;

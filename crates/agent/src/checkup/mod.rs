@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use acl::{Authorizer, Need, Resource, Secret};
-use cluster::rpc::Call;
+use cluster::serve::Call;
 use cluster::{Cluster, Error, MethodSpec};
 use doctor::Report;
 use doctor::facts::{Client, Facts};

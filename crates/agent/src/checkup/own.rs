@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use acl::{Authorizer, Need, Resource, Secret};
-use cluster::audit::Protocol;
-use cluster::rpc::Call;
+use cluster::rpc::audit::Protocol;
+use cluster::serve::Call;
 use cluster::{Error, LocalServer, MethodSpec};
 use doctor::Unchecked;
 use doctor::facts::{AgentFacts, Certificate, Peer, Process, ServerFacts, Token, Trouble};

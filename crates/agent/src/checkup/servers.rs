@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use acl::{AllowAll, Authorizer, Need, Resource};
-use cluster::checkup::Prober;
-use cluster::rpc::Call;
+use cluster::serve::Call;
+use cluster::serve::checkup::Prober;
 use cluster::{Error, LocalServer, MethodSpec, Servers};
 use doctor::facts::{AgentFacts, Answer, Clock, Contact, Gossip, Server};
 use futures_util::future::join_all;

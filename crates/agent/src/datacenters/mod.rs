@@ -5,7 +5,7 @@ mod sides;
 
 use std::collections::BTreeMap;
 
-use cluster::route::KnownServer;
+use cluster::route::router::KnownServer;
 use cluster::rpc::LIST_DATACENTERS;
 use cluster::{Error, MethodSpec};
 use gossip::serf::consul;

@@ -11,7 +11,7 @@ use acl::Secret;
 use bytes::Bytes;
 use ca::{Certificate, Names, SpiffeId, Subject};
 use cluster::Servers;
-use cluster::ca::{Sign, begins_later};
+use cluster::features::ca::{Sign, begins_later};
 use cluster::rpc::{AUTO_CONFIG, AUTO_ENCRYPT};
 use net::blocking::{CREDENTIALS, DATA_DIRECTORY};
 use net::rpc::Dialer;

@@ -152,7 +152,7 @@ impl Pool {
                 }
                 // If the queue is full, the sender repeats it.
                 Output::Direct(packet) if is_lan => {
-                    let queue = if cluster::unsynced::Message::is_in(&packet) { &unsynced } else { &direct };
+                    let queue = if cluster::features::unsynced::Message::is_in(&packet) { &unsynced } else { &direct };
                     drop(queue.try_send(packet));
                 }
                 Output::Snapshot(write) => record.take(write),

@@ -431,7 +431,7 @@ impl Agent {
         self.pool(false)?.take_direct_packets()
     }
 
-    /// The same for the messages of `cluster::unsynced`.
+    /// The same for the messages of `cluster::features::unsynced`.
     pub(crate) fn take_unsynced_packets(&self) -> Option<mpsc::Receiver<bytes::Bytes>> {
         self.pool(false)?.take_unsynced_packets()
     }

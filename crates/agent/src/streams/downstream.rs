@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use cluster::Error;
-use cluster::rpc::Call;
+use cluster::serve::Call;
 use parking_lot::Mutex;
 use server::ReadMode;
 use state::watch::{Selection, Selector};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use acl::{Need, Resource};
 use agent::LeafRequest;
-use cluster::ca::{ConfigurationGet, ConfigurationSet};
+use cluster::features::ca::{ConfigurationGet, ConfigurationSet};
 use http::header::HeaderName;
 use state::ca::{CaRoots, Config};
 

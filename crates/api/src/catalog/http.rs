@@ -1,7 +1,7 @@
 //! `/v1/catalog`.
 
 use bytes::Bytes;
-use cluster::external::Heartbeat;
+use cluster::features::external::Heartbeat;
 use state::Command;
 use state::catalog::{
     CatalogGatewayServices, CatalogListNodes, CatalogListServices, CatalogNodeServiceList, CatalogNodeServices,

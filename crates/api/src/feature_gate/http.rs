@@ -1,7 +1,7 @@
 //! `/v1/operator/features` and `/v1/operator/feature/<name>`.
 
 use cluster::Error;
-use cluster::endpoint::FeatureGateSet;
+use cluster::features::feature_gate::FeatureGateSet;
 use http::{HeaderName, Method};
 use serde::Deserialize;
 use state::Index;

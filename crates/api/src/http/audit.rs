@@ -1,6 +1,6 @@
 //! Records requests in the audit log.
 
-use cluster::audit::{Audit, Operation, Protocol, QUERY_ID_BYTES_SHOWN};
+use cluster::rpc::audit::{Audit, Operation, Protocol, QUERY_ID_BYTES_SHOWN};
 
 use super::head::ascii;
 use super::log::{HIDDEN, Logged, Origin};

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::fmt;
 
 use cluster::Error;
-use cluster::limits::Exceeded;
+use cluster::rpc::limits::Exceeded;
 use http::StatusCode;
 use http::header::{HeaderName, HeaderValue};
 

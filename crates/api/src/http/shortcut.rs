@@ -27,7 +27,7 @@ pub(super) fn read_key(api: &Api, head: &Head<'_>) -> Option<Vec<u8>> {
         && cleaned(head.path).is_none()
         && settings.block_endpoints.is_empty()
         && settings.response_headers.is_empty()
-        && api.cluster.audit(cluster::audit::Protocol::Http).is_none()
+        && api.cluster.audit(cluster::rpc::audit::Protocol::Http).is_none()
         && !settings.translate_wan_addrs
         && !tracing::event_enabled!(target: "agent.http", Level::DEBUG);
     let token = is_plain.then(|| token(head))??;

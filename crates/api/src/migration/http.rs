@@ -1,6 +1,6 @@
 //! `/v1/operator/migration`: the status of a live migration, and the commands that move it on.
 
-use cluster::migration::{Action, MigrationOptions, MigrationRequest};
+use cluster::features::migration::{Action, MigrationOptions, MigrationRequest};
 
 use crate::Api;
 use crate::http::{Caller, Facts, Failure, Guard, Reply, Request, Route, asked_datacenter};

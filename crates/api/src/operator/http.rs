@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use acl::{Access, Need, Resource};
 use agent::Agent;
 use cluster::MirrorList;
-use cluster::endpoint::{RaftConfiguration, Transferred};
-use cluster::rpc::Methods;
+use cluster::features::raft::{RaftConfiguration, Transferred};
+use cluster::serve::Methods;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use server::ReadMode;
@@ -411,7 +411,7 @@ async fn doctor(api: &Api, caller: &Caller) -> Result<Reply, Failure> {
 
 /// The status of the leader's scheduled backups. A Curule extension.
 async fn backups(api: &Api, caller: &Caller) -> Result<Reply, Failure> {
-    Ok(Reply::json(&caller.cluster(api).run(&cluster::backups::BackupList {}, &caller.may).await?))
+    Ok(Reply::json(&caller.cluster(api).run(&cluster::features::backups::BackupList {}, &caller.may).await?))
 }
 
 /// The status of key replication from other datacenters. A Curule extension.

@@ -1,6 +1,6 @@
 //! `/v1/peering` and `/v1/peerings`.
 
-use cluster::peering::{Establish, GenerateToken, PeeringDelete, PeeringQuery};
+use cluster::features::peering::{Establish, GenerateToken, PeeringDelete, PeeringQuery};
 use go::quote;
 use http::{Method, StatusCode};
 use serde::de::DeserializeOwned;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cluster::endpoint::ChangeTimesOf;
+use cluster::route::index::ChangeTimesOf;
 use http::StatusCode;
 use wire::time::GoTime;
 

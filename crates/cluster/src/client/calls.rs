@@ -15,9 +15,9 @@ use tokio::time::Instant;
 use wire::msgpack;
 
 use super::read::Context;
-use crate::call::{Attempt, Remote, Request};
-use crate::reuse::message::{self, ReadResult, Reply, SPEC};
-use crate::route::blames_server;
+use crate::route::call::{Attempt, Remote, Request};
+use crate::route::router::blames_server;
+use crate::rpc::reuse::{self, ReadResult, Reply, SPEC};
 use crate::rpc::{Fields, unfit};
 use crate::{Cluster, Error};
 
@@ -120,7 +120,7 @@ fn request(
 ) -> Result<Vec<u8>, msgpack::Error> {
     let read = |Part { question, held, .. }: &Part| {
         let Context { query, args, may, .. } = Context::of(question);
-        message::Read {
+        reuse::Read {
             method: query.spec().name.to_owned(),
             args: Octets(args.clone()),
             token: may.secret().cloned().unwrap_or_default(),
@@ -129,7 +129,7 @@ fn request(
         }
     };
 
-    msgpack::to_vec(&message::Request {
+    msgpack::to_vec(&reuse::Request {
         datacenter: datacenter.to_owned(),
         allow_stale: options.mode == ReadMode::Stale,
         min_query_index: options.min_index.0,

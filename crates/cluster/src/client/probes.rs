@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::ClientAnswers;
 use super::read::Context;
-use crate::lookup::fetch_token;
+use crate::tokens::lookup::fetch_token;
 use crate::{Cluster, Servers, rpc};
 
 const TIMEOUT: Duration = Duration::from_millis(900);

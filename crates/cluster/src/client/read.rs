@@ -17,9 +17,10 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::{ClientAnswers, Held, Offline};
-use crate::handle::{Caller, Role};
+use crate::route::handle::{Caller, Role};
 use crate::rpc::{AnyRpcQuery, Discovery};
-use crate::{Answered, Cluster, Cost, Error, Read, lookup};
+use crate::tokens::lookup;
+use crate::{Answered, Cluster, Cost, Error, Read};
 
 /// Queries with longer arguments get a plain call, so that the size of a shared call is bounded.
 const ARGS_BYTES_MAX: usize = 2 << 10;

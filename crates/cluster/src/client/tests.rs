@@ -19,13 +19,14 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::Offline;
-use crate::limits::{Exceeded, RequestLimits};
-use crate::lookup::TokenCache;
-use crate::reuse::SPEC;
-use crate::route::KnownServer;
-use crate::rpc::{Dispatcher, Methods, RpcClient};
+use crate::route::router::KnownServer;
+use crate::rpc::RpcClient;
+use crate::rpc::limits::{Exceeded, RequestLimits};
+use crate::rpc::reuse::SPEC;
+use crate::rpc::versions::{Advertised, Version};
+use crate::serve::{Dispatcher, Methods};
 use crate::tests::{config, start};
-use crate::versions::{Advertised, Version};
+use crate::tokens::lookup::TokenCache;
 use crate::{Cluster, Error, LocalServer, Servers};
 
 #[derive(Clone)]

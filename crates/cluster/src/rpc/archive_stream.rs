@@ -17,8 +17,8 @@ use wire::rpc::Fault;
 
 use super::envelope::{Fields, Meta};
 use super::{archive_pieces, archive_upload};
-use crate::call::{self, Attempt, Remote};
-use crate::{Error, LocalServer, MethodSpec, audit};
+use crate::route::call::{self, Attempt, Remote};
+use crate::{Error, LocalServer, MethodSpec};
 
 pub(crate) const SAVE_ARCHIVE: MethodSpec = MethodSpec::query("Snapshot.Save", Level::FIRST).exempt();
 pub(crate) const RESTORE_ARCHIVE: MethodSpec = MethodSpec::write("Snapshot.Restore", Level::FIRST).exempt();
@@ -115,7 +115,7 @@ enum Served {
 }
 
 /// Serves a connection whose first byte has been read.
-pub(super) async fn answer(server: &LocalServer, mut stream: BoxedStream, peer: IpAddr) -> Result<(), Error> {
+pub(crate) async fn answer(server: &LocalServer, mut stream: BoxedStream, peer: IpAddr) -> Result<(), Error> {
     let (head, rest) = read_head(&mut stream).await?;
     let request: &Request = &msgpack::from_slice(&head).map_err(Error::other)?;
     let spec = if request.op == SAVE { &SAVE_ARCHIVE } else { &RESTORE_ARCHIVE };
@@ -150,7 +150,7 @@ pub(super) async fn answer(server: &LocalServer, mut stream: BoxedStream, peer: 
         (Ok(Served::Here(_)), unknown) => Err(Error::Other(format!("unrecognized snapshot op: {unknown}"))),
         (Err(error), _) => Err(error),
     };
-    end(audit::rpc::status(&done));
+    end(crate::serve::audit::status(&done));
     let (response, archive) = match done {
         Ok((meta, archive)) => (Response { meta, ..Response::default() }, archive),
         Err(error) => {

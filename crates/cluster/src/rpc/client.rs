@@ -19,10 +19,10 @@ use wire::msgpack;
 use wire::rpc::Empty;
 
 use super::envelope::{AnyRpcQuery, Options, pack_query};
+use super::limits::CallLimiter;
+use super::versions::ServerVersions;
 use super::{Fields, RENEW, commands};
-use crate::call::Remote;
-use crate::limits::CallLimiter;
-use crate::versions::ServerVersions;
+use crate::route::call::Remote;
 use crate::{Error, MethodSpec};
 
 /// Calls remote servers over a connection pool.
@@ -34,7 +34,7 @@ pub struct RpcClient {
     pub(crate) hold: Duration,
     pub(crate) limiter: Arc<CallLimiter>,
     pub(crate) versions: Arc<ServerVersions>,
-    pub(crate) audit: Option<crate::audit::Audit>,
+    pub(crate) audit: Option<crate::rpc::audit::Audit>,
 }
 
 impl RpcClient {

@@ -12,7 +12,7 @@ use wire::rpc::Empty;
 
 use super::config_entries::with_fields;
 use super::envelope::Fields;
-use crate::versions::Addition;
+use super::versions::Addition;
 use crate::{Arguments, MethodSpec, Owner};
 
 /// What Consul has added to transactions.

@@ -11,9 +11,9 @@ use state::config_entry::{ConfigEntryGet, ConfigEntryList, ConfigEntryListAll, E
 use state::intention::Dialect;
 use wire::msgpack::{self, Decoder, Error, RawValue};
 
-use super::Call;
 use super::envelope::{Fields, RpcQuery};
-use crate::versions::Version;
+use super::versions::Version;
+use crate::serve::Call;
 
 type Packed = Result<Vec<u8>, Error>;
 
@@ -40,7 +40,7 @@ pub(crate) fn unwrapped(args: &[u8]) -> Option<(String, Fields)> {
 }
 
 /// The fields of a call's arguments, with or without a byte string around them.
-pub(super) fn fields_of(args: &[u8]) -> Result<Fields, Error> {
+pub(crate) fn fields_of(args: &[u8]) -> Result<Fields, Error> {
     match unwrapped(args) {
         Some((_, fields)) => Ok(fields),
         None => Fields::decode(args),
@@ -190,7 +190,7 @@ mod tests {
     use super::fields_of;
     use crate::rpc::commands;
     use crate::rpc::envelope::{Options, pack_answer};
-    use crate::rpc::tests::{meta, round_trip, unpack};
+    use crate::serve::tests::{meta, round_trip, unpack};
 
     fn entries() -> Vec<Arc<Entry>> {
         let texts = [

@@ -12,9 +12,9 @@ use state::catalog::WanAddress;
 use state::{Error, Index};
 use wire::msgpack::{self, RawValue};
 
-use super::Call;
 use super::Discovery;
 use super::query_specs::DeclaredQuery;
+use crate::serve::Call;
 use crate::{Cost, MethodSpec};
 
 /// The fields of a struct on the wire, by name.
@@ -34,7 +34,7 @@ impl Fields {
         fields
     }
 
-    pub(super) fn with_meta(self, meta: QueryMeta) -> Result<Self, msgpack::Error> {
+    pub(crate) fn with_meta(self, meta: QueryMeta) -> Result<Self, msgpack::Error> {
         Ok(self.and(Fields::all(&Meta::from(meta))?))
     }
 
@@ -231,7 +231,7 @@ impl Options {
         }
     }
 
-    pub(super) fn mode(&self) -> ReadMode {
+    pub(crate) fn mode(&self) -> ReadMode {
         match (self.require_consistent, self.allow_stale) {
             (true, _) => ReadMode::Consistent,
             (false, true) => ReadMode::Stale,

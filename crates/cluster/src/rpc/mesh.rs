@@ -12,9 +12,9 @@ use state::virtual_ip::VirtualIpGet;
 use state::{Error, Query};
 use wire::msgpack;
 
-use super::Call;
 use super::envelope::{Fields, RpcQuery};
 use super::queries::{one_field, retain};
+use crate::serve::Call;
 
 one_field!(ImportedServices, "Services");
 one_field!(ExportsByPeer, "Services");

@@ -1,140 +1,269 @@
-//! An RPC method: its declaration and its function.
-//!
-//! Invariants: names are unique ([`Methods::new`] checks this).
+//! The declaration of a method: everything that its route needs to know about it.
 
-use std::collections::BTreeMap;
-use std::net::IpAddr;
-use std::pin::Pin;
-use std::sync::Arc;
+use state::Level;
 
-use acl::Authorizer;
-use bytes::Bytes;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-use wire::budget::Budget;
-use wire::msgpack;
+use super::versions::{Addition, Version};
 
-use super::envelope::{Fields, Options};
-use crate::{Error, LocalServer, MethodSpec};
-
-type CallFuture = Pin<Box<dyn Future<Output = Result<Vec<u8>, Error>> + Send>>;
-
-/// A call that this server answers.
-pub struct Call {
-    pub server: LocalServer,
-    pub datacenter: Arc<str>,
-    pub method: &'static str,
-    pub args: Bytes,
-    /// The address of the calling agent, if it is known.
-    pub peer: Option<IpAddr>,
-    /// The permissions of the caller's token; none if the method does not resolve it.
-    pub may: Arc<dyn Authorizer>,
-    pub(crate) options: Options,
+/// Which server may answer a method.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HandledBy {
+    Leader,
+    AnyServer,
+    /// The leader, unless the caller allows stale responses.
+    AnyServerIfStale,
 }
 
-impl Call {
-    pub(super) fn fields(&self) -> Result<Fields, msgpack::Error> {
-        decode_call(&self.args, Fields::decode)
-    }
-
-    /// Decodes the arguments. Unknown fields are ignored.
-    pub fn read<T: DeserializeOwned>(&self) -> Result<T, Error> {
-        decode_call(&self.args, msgpack::from_slice).map_err(|error| unreadable(&error))
-    }
+/// Which datacenter answers a method.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Owner {
+    /// The one that the caller has named.
+    Asked,
+    Primary,
+    /// The primary, unless tokens are replicated from it.
+    TokenStore,
 }
 
-/// Decodes the arguments of a call within their [`Budget`].
-pub(super) fn decode_call<T>(
-    args: &[u8],
-    decode: impl FnOnce(&[u8]) -> Result<T, msgpack::Error>,
-) -> Result<T, msgpack::Error> {
-    Budget::for_call(args).decode(|| decode(args))?
+/// The limit of `limits.request_limits` that a method counts against.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RateClass {
+    Read,
+    Write,
+    /// Operators and autopilot must be able to inspect and repair an overloaded cluster.
+    Exempt,
 }
 
-pub(crate) fn unreadable(error: &msgpack::Error) -> Error {
-    Error::Other(format!("rpc: cannot decode: {error}"))
+/// What evaluating a query may cost.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cost {
+    /// It reads one key, one node or one service, so it may share a call with other queries.
+    Low,
+    /// It may scan a whole table, even for a small answer.
+    High,
 }
 
-/// One method.
-pub struct Method {
-    pub spec: &'static MethodSpec,
-    /// Its response depends only on the state, the arguments and the token.
-    pub(crate) is_pure: bool,
-    answer: Box<dyn Fn(Call) -> CallFuture + Send + Sync>,
+/// What the arguments of a method hold, as far as its route cares.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Arguments {
+    Fields,
+    /// The value of a key. It is not decoded, so a large one costs little.
+    Value,
+    /// These two may have checks whose fields need a higher feature level than the method.
+    Registration,
+    Transaction,
+    /// A config entry, whose fields may need a higher feature level than the method.
+    ConfigEntry,
+    ConfigEntryToDelete,
+    KindOfConfigEntry,
 }
 
-impl Method {
-    /// A method whose response is one value.
-    pub fn new<A, F>(spec: &'static MethodSpec, answer: impl Fn(Call) -> F + Send + Sync + 'static) -> Self
-    where
-        A: Serialize,
-        F: Future<Output = Result<A, Error>> + Send + 'static,
-    {
-        Method::packed(spec, move |call| {
-            let answering = answer(call);
-            async { msgpack::to_vec(&answering.await?).map_err(Error::other) }
-        })
-    }
-
-    /// A method whose response is encoded already.
-    pub(super) fn packed<F>(spec: &'static MethodSpec, answer: impl Fn(Call) -> F + Send + Sync + 'static) -> Self
-    where
-        F: Future<Output = Result<Vec<u8>, Error>> + Send + 'static,
-    {
-        Method { spec, is_pure: false, answer: Box::new(move |call| Box::pin(answer(call))) }
-    }
-
-    pub(super) fn pure(self) -> Self {
-        Method { is_pure: true, ..self }
-    }
-
-    pub(crate) fn answer(&self, call: Call) -> CallFuture {
-        (self.answer)(call)
-    }
+/// What the audit log records of a call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Audited {
+    /// Servers need the method to keep their cluster, so it works without the log.
+    Never,
+    Names,
+    /// Also the name of a key. In other methods, that field may have a gossip key.
+    NamesAndKey,
 }
 
-/// All methods of a server, by name.
-#[derive(Clone)]
-pub struct Methods(Arc<BTreeMap<&'static str, Method>>);
+/// Where the responses to a query are kept.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Caching {
+    /// Set if client agents reuse them (`reuse`).
+    pub reuse: Option<Cost>,
+    /// Many agents watch it and its answer may be large, so a server encodes that once for all of them.
+    pub is_shared: bool,
+    /// Whether an agent's cache follows it with a blocking query. Otherwise the cache fetches it when it is too old.
+    pub is_followed: bool,
+    /// Whether DNS uses the agent's cache for it.
+    pub is_cached_for_dns: bool,
+    /// Whether connections are allowed by it. The cache then follows it as a proxy does: it never goes back or freezes.
+    pub decides_access: bool,
+}
 
-impl Methods {
-    /// Combines the state methods with the agent's methods in `others`.
+/// How a method is routed, limited, retried, cached and recorded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MethodSpec {
+    pub name: &'static str,
+    /// The first level whose servers have the method. It is not sent to a datacenter with a server that advertises a
+    /// lower one.
+    pub level: Level,
+    /// Whether it is sent there anyway, because one new server can answer it. The old ones refuse it.
+    pub is_sent_to_older_servers: bool,
+    /// The first version of Consul with the method, if we support older ones.
+    pub first_version: Option<Version>,
+    /// The fields that Consul has added since. An older server would ignore them, so such a call is not sent to it.
+    pub later_fields: &'static [Addition],
+    /// If no version of Consul has the method: its feature, as an error names it.
+    pub own_feature: Option<&'static str>,
+    pub arguments: Arguments,
+    pub audited: Audited,
+    pub caching: Caching,
+    pub handled_by: HandledBy,
+    pub owner: Owner,
+    pub rate_class: RateClass,
+    /// Whether executing it twice does no harm. Other methods are sent again only if no server has executed them.
+    pub is_repeatable: bool,
+    /// If false, an unknown token is no error, and the method gets no permissions.
+    pub resolves_token: bool,
+    /// Whether Consul answers it while a migration has not taken over.
+    pub is_relayed: bool,
+    /// The metric that times it.
+    pub timer: Option<&'static str>,
+}
+
+impl MethodSpec {
+    /// A method that changes something, on the leader.
     #[must_use]
-    pub fn new(others: Vec<Method>) -> Self {
-        let mut by_name = BTreeMap::new();
-        for method in super::state_methods::all().into_iter().chain(others) {
-            let name = method.spec.name;
-            assert!(by_name.insert(name, method).is_none(), "two RPC methods are called {name}");
+    pub const fn write(name: &'static str, level: Level) -> Self {
+        MethodSpec {
+            name,
+            level,
+            is_sent_to_older_servers: false,
+            first_version: None,
+            later_fields: &[],
+            own_feature: None,
+            arguments: Arguments::Fields,
+            audited: Audited::Names,
+            caching: Caching {
+                reuse: None,
+                is_shared: false,
+                is_followed: true,
+                is_cached_for_dns: false,
+                decides_access: false,
+            },
+            handled_by: HandledBy::Leader,
+            owner: Owner::Asked,
+            rate_class: RateClass::Write,
+            is_repeatable: false,
+            resolves_token: true,
+            is_relayed: true,
+            timer: None,
         }
-        Methods(Arc::new(by_name))
     }
 
-    /// The names of all methods, sorted.
+    /// Whether it writes something other than a key.
+    pub(crate) fn may_change_discovery(&self) -> bool {
+        (self.rate_class == RateClass::Write || !self.is_repeatable) && self.arguments != Arguments::Value
+    }
+
+    /// A method that only reads, on the leader.
     #[must_use]
-    pub fn names(&self) -> Vec<&'static str> {
-        self.0.keys().copied().collect()
+    pub const fn read(name: &'static str, level: Level) -> Self {
+        MethodSpec::write(name, level).repeatable().counted_as(RateClass::Read)
     }
 
-    pub(crate) fn find(&self, name: &str) -> Result<&Method, Error> {
-        self.0.get(name).ok_or_else(|| Error::UnknownMethod(self.unknown(name)))
+    /// A method that only reads, in the consistency mode that the caller chooses.
+    #[must_use]
+    pub const fn query(name: &'static str, level: Level) -> Self {
+        MethodSpec { handled_by: HandledBy::AnyServerIfStale, ..MethodSpec::read(name, level) }
     }
 
-    /// The declaration of a method, or the one that stands for all unknown methods.
-    pub(super) fn spec(&self, name: &str) -> &'static MethodSpec {
-        self.0.get(name).map_or(&LocalServer::UNKNOWN_METHOD, |method| method.spec)
+    #[must_use]
+    pub const fn on_any_server(self) -> Self {
+        MethodSpec { handled_by: HandledBy::AnyServer, ..self }
     }
 
-    /// Compat: Consul's error distinguishes an unknown service from an unknown method.
-    fn unknown(&self, name: &str) -> String {
-        let Some((service, _)) = name.rsplit_once('.') else {
-            return format!("rpc: service/method request ill-formed: {name}");
-        };
-        let is_known = self.0.keys().any(|known| known.split('.').next() == Some(service));
-        format!("rpc: can't find {} {name}", if is_known { "method" } else { "service" })
+    #[must_use]
+    pub const fn owned_by(self, owner: Owner) -> Self {
+        MethodSpec { owner, ..self }
     }
 
-    #[cfg(test)]
-    pub(crate) fn specs(&self) -> impl Iterator<Item = &'static MethodSpec> {
-        self.0.values().map(|method| method.spec)
+    #[must_use]
+    pub const fn counted_as(self, rate_class: RateClass) -> Self {
+        MethodSpec { rate_class, ..self }
+    }
+
+    #[must_use]
+    pub const fn exempt(self) -> Self {
+        self.counted_as(RateClass::Exempt)
+    }
+
+    #[must_use]
+    pub const fn repeatable(self) -> Self {
+        MethodSpec { is_repeatable: true, ..self }
+    }
+
+    #[must_use]
+    pub const fn without_token(self) -> Self {
+        MethodSpec { resolves_token: false, ..self }
+    }
+
+    #[must_use]
+    pub const fn never_relayed(self) -> Self {
+        MethodSpec { is_relayed: false, ..self }
+    }
+
+    #[must_use]
+    pub const fn timed(self, metric: &'static str) -> Self {
+        MethodSpec { timer: Some(metric), ..self }
+    }
+
+    #[must_use]
+    pub const fn only_in_curule(self, feature: &'static str) -> Self {
+        MethodSpec { own_feature: Some(feature), ..self }
+    }
+
+    #[must_use]
+    pub const fn sent_to_older_servers(self) -> Self {
+        MethodSpec { is_sent_to_older_servers: true, ..self }
+    }
+
+    #[must_use]
+    pub const fn since_consul(self, version: [i64; 3]) -> Self {
+        MethodSpec { first_version: Some(Version(version)), ..self }
+    }
+
+    #[must_use]
+    pub const fn with_later_fields(self, later_fields: &'static [Addition]) -> Self {
+        MethodSpec { later_fields, ..self }
+    }
+
+    #[must_use]
+    pub const fn taking(self, arguments: Arguments) -> Self {
+        MethodSpec { arguments, ..self }
+    }
+
+    #[must_use]
+    pub const fn never_audited(self) -> Self {
+        MethodSpec { audited: Audited::Never, ..self }
+    }
+
+    #[must_use]
+    pub const fn naming_key(self) -> Self {
+        MethodSpec { audited: Audited::NamesAndKey, ..self }
+    }
+
+    #[must_use]
+    pub const fn reused(self, cost: Cost) -> Self {
+        MethodSpec { caching: Caching { reuse: Some(cost), ..self.caching }, ..self }
+    }
+
+    #[must_use]
+    pub const fn shared(self) -> Self {
+        MethodSpec { caching: Caching { is_shared: true, ..self.caching }, ..self }
+    }
+
+    #[must_use]
+    pub const fn not_followed(self) -> Self {
+        MethodSpec { caching: Caching { is_followed: false, ..self.caching }, ..self }
+    }
+
+    #[must_use]
+    pub const fn cached_for_dns(self) -> Self {
+        MethodSpec { caching: Caching { is_cached_for_dns: true, ..self.caching }, ..self }
+    }
+
+    #[must_use]
+    pub const fn deciding_access(self) -> Self {
+        MethodSpec { caching: Caching { decides_access: true, ..self.caching }, ..self }
+    }
+
+    pub(crate) fn needs_leader(&self, mode: server::ReadMode) -> bool {
+        match self.handled_by {
+            HandledBy::Leader => true,
+            HandledBy::AnyServer => false,
+            HandledBy::AnyServerIfStale => mode != server::ReadMode::Stale,
+        }
     }
 }

@@ -245,7 +245,7 @@ impl RpcQuery for state::kv::mirror::KvChanges {
     }
 
     /// A new cluster under the old name uses the same indexes again.
-    fn pack_for(&self, mut answer: Self::Answer, call: &super::Call) -> Result<Fields, msgpack::Error> {
+    fn pack_for(&self, mut answer: Self::Answer, call: &crate::serve::Call) -> Result<Fields, msgpack::Error> {
         answer.position.log ^= call.server.position().borrow().configuration.cluster;
         self.pack(answer)
     }
@@ -420,7 +420,7 @@ mod tests {
 
     use crate::rpc::Fields;
     use crate::rpc::envelope::pack_answer;
-    use crate::rpc::tests::{meta, round_trip};
+    use crate::serve::tests::{meta, round_trip};
 
     #[test]
     fn unhealthy_instances_are_left_out_if_the_server_ignores_the_filter() {

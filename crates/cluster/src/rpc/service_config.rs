@@ -6,7 +6,8 @@ use state::catalog::CompoundName;
 use state::config_entry::{ConfigEntryResolveServiceConfig, ServiceConfig, UpstreamName};
 use wire::msgpack::{self, Error, RawValue};
 
-use super::{Call, Fields, RpcQuery};
+use super::{Fields, RpcQuery};
+use crate::serve::Call;
 
 /// `structs.ServiceID`
 #[derive(Default, Serialize, Deserialize)]

@@ -9,8 +9,9 @@ use state::acl::{
 use state::{Error, Query, ReadSet};
 use wire::msgpack;
 
-use super::{Call, Fields, RpcQuery};
-use crate::versions::Version;
+use super::versions::Version;
+use super::{Fields, RpcQuery};
+use crate::serve::Call;
 
 /// `structs.ACLTokenResponse`
 impl RpcQuery for TokenRead {

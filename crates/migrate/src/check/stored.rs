@@ -27,7 +27,7 @@ pub(super) fn judge(survey: &Survey, findings: &mut Findings) {
     for method in survey.auth_methods.iter().filter(|method| method["Type"] == "jwt") {
         let read = serde_json::from_value::<AuthMethod>(json!({"Type": "jwt", "Config": method["Config"]}));
         let checked =
-            read.map_err(|error| error.to_string()).and_then(|read| cluster::auth_method::check_offline(&read));
+            read.map_err(|error| error.to_string()).and_then(|read| cluster::tokens::auth_method::check_offline(&read));
         if let Err(reason) = checked {
             findings.blockers.insert(format!("Auth method {}: logins would fail: {reason}", method["Name"]));
         }

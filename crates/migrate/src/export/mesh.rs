@@ -11,7 +11,7 @@ use state::snapshot::Record;
 
 use super::convert::{Conversion, INTENTION_ENTRIES, PEERING, derived_id};
 use super::release::Release;
-use cluster::versions::unknown_in_entry;
+use cluster::rpc::versions::unknown_in_entry;
 
 const JWT: Release = Release(1, 16);
 /// The first release with `Contains` and `IgnoreCase` in the headers of intentions.

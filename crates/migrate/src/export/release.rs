@@ -9,7 +9,7 @@ use serde_json::Value;
 use state::config_entry::KINDS;
 
 use super::convert::PEERING;
-use cluster::versions::{Version, unknown_in_entry};
+use cluster::rpc::versions::{Version, unknown_in_entry};
 
 /// The major and minor version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

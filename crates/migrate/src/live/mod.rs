@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cli::client::{CLIENT, Failure, Request};
 use cli::{Command, CommandError, Exit, Invocation};
-use cluster::migration::{Action, Status};
+use cluster::features::migration::{Action, Status};
 use go::flags::{Flag, Kind};
 
 use crate::check::command::{FORMAT, is_json, server_blockers};

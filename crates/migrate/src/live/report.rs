@@ -1,7 +1,7 @@
 //! The status of a live migration as text.
 
 use cli::text::columns;
-use cluster::migration::{ConsulServerStatus, Status};
+use cluster::features::migration::{ConsulServerStatus, Status};
 
 pub(super) fn text(status: &Status) -> String {
     let mut rows = vec![("Phase", status.phase.clone())];

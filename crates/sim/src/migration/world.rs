@@ -249,7 +249,7 @@ impl World {
         }
     }
 
-    /// What `cluster::migration` does about the bridge, and what Consul's leaders do with it.
+    /// What `cluster::features::migration` does about the bridge, and what Consul's leaders do with it.
     fn maintain(&mut self) {
         let (journal, now) = (self.curule.journal().clone(), self.network.now);
         let (bridge, is_here) = (journal.bridge(), self.curule.leader() == Some(journal.bridge()));

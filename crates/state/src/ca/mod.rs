@@ -3,7 +3,7 @@
 //! Invariants: if there are roots, exactly one is active. Our leaders change configuration, roots and key in one
 //! command, and only if nothing has changed since they read them. No query returns a private key.
 //!
-//! Not here: signing, which needs the time and randomness (`cluster::ca`).
+//! Not here: signing, which needs the time and randomness (`cluster::features::ca`).
 
 pub mod admit;
 mod issued;

@@ -1,6 +1,6 @@
 //! The checks that the cluster runs, because their node has no agent. The conventions are those of consul-esm.
 //!
-//! Not here: running them (`cluster::external`). Their results are ordinary transactions.
+//! Not here: running them (`cluster::features::external`). Their results are ordinary transactions.
 
 use std::sync::Arc;
 use std::time::Duration;

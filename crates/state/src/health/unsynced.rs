@@ -2,7 +2,7 @@
 //!
 //! They are ordinary checks, so they can only make an instance worse.
 //!
-//! Not here: when they are written (`cluster::unsynced`).
+//! Not here: when they are written (`cluster::features::unsynced`).
 
 use std::collections::BTreeSet;
 

@@ -2,7 +2,7 @@
 //!
 //! Invariants: no type of command passes that Consul lacks. It would crash every Consul server, also after a restart.
 //!
-//! Not here: fields and kinds of config entries that a version of Consul lacks (`cluster::versions`).
+//! Not here: fields and kinds of config entries that a version of Consul lacks (`cluster::rpc::versions`).
 
 use crate::acl::AclCommand;
 use crate::ca::CaCommand;

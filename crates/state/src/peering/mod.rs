@@ -9,7 +9,7 @@
 //! - A peering that is being deleted has no secrets.
 //!
 //! The types here are Consul's protobuf messages. Snapshots have each one inside a msgpack string.
-//! Not here: the stream (`cluster::peering`).
+//! Not here: the stream (`cluster::features::peering`).
 
 pub mod admit;
 mod exports;

@@ -1,7 +1,7 @@
 //! `/v1/acl/auth-method` and `/v1/acl/binding-rule`, with their lists.
 
-use cluster::auth_method::OIDC_KEYS;
-use cluster::endpoint::{AuthMethodDelete, AuthMethodSet, BindingRuleDelete, BindingRuleSet};
+use cluster::tokens::auth_method::OIDC_KEYS;
+use cluster::tokens::endpoint::{AuthMethodDelete, AuthMethodSet, BindingRuleDelete, BindingRuleSet};
 use http::Method;
 use state::acl::{AuthMethod, AuthMethodList, AuthMethodRead, BindingRule, BindingRuleList, BindingRuleRead};
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use acl::{Denied, Need, Resource, Secret};
-use cluster::endpoint::LegacyApply;
+use cluster::tokens::endpoint::LegacyApply;
 use http::StatusCode;
 use http::header::HeaderName;
 use serde::{Deserialize, Serialize};

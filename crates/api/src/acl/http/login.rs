@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use acl::{Authorizer, ForwardedToken, Secret};
-use cluster::endpoint::{BootstrapTokens, Login, LoginParams, Logout, OidcBegin, OidcLogin, OidcMethods};
+use cluster::tokens::endpoint::{BootstrapTokens, Login, LoginParams, Logout, OidcBegin, OidcLogin, OidcMethods};
 use http::StatusCode;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

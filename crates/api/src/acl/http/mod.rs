@@ -12,7 +12,7 @@ mod role;
 mod template;
 mod token;
 
-use cluster::endpoint::Endpoint;
+use cluster::route::endpoint::Endpoint;
 use cluster::rpc::RpcQuery;
 use http::{Method, StatusCode};
 use serde::de::DeserializeOwned;

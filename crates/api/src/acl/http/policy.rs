@@ -1,6 +1,6 @@
 //! `/v1/acl/policies` and `/v1/acl/policy`.
 
-use cluster::endpoint::{PolicyDelete, PolicySet};
+use cluster::tokens::endpoint::{PolicyDelete, PolicySet};
 use http::Method;
 use state::acl::{Policy, PolicyList, PolicyRead};
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use acl::{DefaultPolicy, Grants, Named, Need, Resource, Rules};
-use cluster::endpoint::{AuthorizationRequest, Authorize, Explain, Explained, ReplicationStatus};
+use cluster::tokens::endpoint::{AuthorizationRequest, Authorize, Explain, Explained, ReplicationStatus};
 use http::Method;
 
 use crate::Api;

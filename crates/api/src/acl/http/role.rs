@@ -1,6 +1,6 @@
 //! `/v1/acl/roles` and `/v1/acl/role`.
 
-use cluster::endpoint::{RoleDelete, RoleSet};
+use cluster::tokens::endpoint::{RoleDelete, RoleSet};
 use http::Method;
 use state::acl::{Role, RoleList, RoleRead};
 

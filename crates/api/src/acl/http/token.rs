@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use acl::Secret;
 use agent::OwnToken;
-use cluster::endpoint::{TokenClone, TokenDelete, TokenSet};
+use cluster::tokens::endpoint::{TokenClone, TokenDelete, TokenSet};
 use http::{Method, StatusCode};
 use serde::{Deserialize, Serialize};
 use server::wall_clock;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use acl::{Need, Resource};
-use cluster::deregistration::DeregisterAnywhere;
+use cluster::features::deregistration::DeregisterAnywhere;
 use http::header::HeaderName;
 use local::change::Change;
 use local::service::ServiceDefinition;

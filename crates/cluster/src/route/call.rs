@@ -1,0 +1,312 @@
+//! The one loop that every request goes through: rate limits, the owning datacenter, the token, then attempts until
+//! the router gives up.
+//!
+//! Invariants: a server executes a request only with permissions that it has resolved itself. An attempt at another
+//! server ends when the router considers that server lost.
+//!
+//! Not here: the decisions (`route.rs`), and the feature level, which `Server::write` checks for every command.
+
+use std::future::ready;
+use std::net::SocketAddr;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use acl::Authorizer;
+use answers::Input;
+use futures_util::FutureExt as _;
+use futures_util::future::{Either, OptionFuture};
+use metrics::counter;
+use server::ReadMode;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use super::handle::{Caller, Role};
+use super::router::{Patience, Plan, Router, Step, Target, View, blames_server};
+use super::servers::Vetting;
+use crate::client::token_digest;
+use crate::rpc::RpcClient;
+use crate::{Cluster, Error, LocalServer, MethodSpec, Servers};
+
+/// Counts this agent's requests to servers, including the server in this process.
+pub(crate) static REQUESTS: LazyLock<metrics::Counter> = LazyLock::new(|| counter!("consul.client.rpc"));
+
+/// How late the answer to a [quiet](Cluster::quiet) blocking query may be before another server is asked.
+const OVERDUE: Duration = Duration::from_secs(3);
+
+/// A request, as far as its route is concerned.
+#[derive(Clone, Copy)]
+pub(crate) struct Request<'a> {
+    pub spec: &'static MethodSpec,
+    pub may: &'a Arc<dyn Authorizer>,
+    pub mode: ReadMode,
+    /// How long it may block.
+    pub blocks: Duration,
+}
+
+impl<'a> Request<'a> {
+    pub(crate) fn new(spec: &'static MethodSpec, may: &'a Arc<dyn Authorizer>) -> Self {
+        Request { spec, may, mode: ReadMode::Default, blocks: Duration::ZERO }
+    }
+}
+
+/// Where to make one attempt.
+pub(crate) enum Attempt<'a> {
+    /// On the server in this process, with these permissions.
+    Here(&'a LocalServer, Arc<dyn Authorizer>),
+    There(Box<Remote>),
+}
+
+/// Another server, and the token to send to it.
+pub(crate) struct Remote {
+    pub client: RpcClient,
+    pub address: SocketAddr,
+    pub may: Arc<dyn Authorizer>,
+}
+
+impl Attempt<'_> {
+    /// For methods that an agent sends only if it cannot answer them itself.
+    pub(crate) fn remote(self) -> Result<Box<Remote>, Error> {
+        match self {
+            Attempt::There(remote) => Ok(remote),
+            Attempt::Here(..) => Err(Error::other("this request must be sent to another server")),
+        }
+    }
+}
+
+/// The servers that a call chooses from.
+enum Path<'a> {
+    Server(&'a LocalServer),
+    Client(&'a Servers),
+    Datacenter(Arc<crate::route::servers::Datacenter>),
+}
+
+impl Cluster {
+    /// Counts a request against the rate limits that apply to its caller, or refuses it. A stream calls this once.
+    pub fn admit(&self, spec: &'static MethodSpec) -> Result<(), Error> {
+        match self.caller {
+            Caller::Task => return Ok(()),
+            Caller::Peer => {}
+            Caller::Agent => {
+                self.client.limiter.admit()?;
+                REQUESTS.increment(1);
+            }
+        }
+        self.own_server().map_or(Ok(()), |server| server.admit(spec))
+    }
+
+    /// Makes attempts until one succeeds or the router gives up.
+    ///
+    /// It is not `async`, because each parked query would then hold a second copy of the arguments.
+    pub(crate) fn call<'a, T, F>(
+        &'a self,
+        request: Request<'_>,
+        attempt: impl FnMut(Attempt<'a>) -> F,
+    ) -> impl Future<Output = Result<T, Error>>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        match self.admit(request.spec) {
+            Ok(()) => Either::Left(self.call_admitted(request, attempt)),
+            Err(error) => Either::Right(ready(Err(error))),
+        }
+    }
+
+    /// Like `call`, for a request that [`Cluster::admit`] has counted.
+    pub(crate) async fn call_admitted<'a, T, F>(
+        &'a self,
+        request: Request<'_>,
+        mut attempt: impl FnMut(Attempt<'a>) -> F,
+    ) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let (path, may) = self.path(request)?;
+        let (mut router, began) = (Router::new(self.plan(request)), Instant::now());
+        if let Path::Client(servers) = &path
+            && router.prefers_leader()
+        {
+            servers.count_leader_call();
+        }
+        loop {
+            let (target, result) = match (path.view(|view| router.next(view, began.elapsed(), rand::random)), &path) {
+                (Step::Try(Target::Here), Path::Server(server)) => match server.decide(&may).await {
+                    Ok(may) => (Target::Here, attempt(Attempt::Here(server, may)).await),
+                    Err(error) => (Target::Here, Err(error)),
+                },
+                (Step::Try(Target::Here), _) => unreachable!("only the view of a server has a local target"),
+                (Step::Try(Target::There(address)), _) => {
+                    let (client, vetting) = path.client(self, address);
+                    let remote = Remote { client, address, may: Arc::clone(&may) };
+                    // Boxed, so that a parked query holds the attempt once, and only if it is remote.
+                    let attempt = Box::pin(attempt(Attempt::There(Box::new(remote))));
+                    (Target::There(address), Box::pin(path.send(&router, address, self, vetting, attempt)).await)
+                }
+                (Step::Wait(pause), _) => {
+                    Box::pin(sleep(pause)).await;
+                    continue;
+                }
+                (Step::Fail(error), _) => {
+                    if matches!(path, Path::Client(_)) {
+                        counter!("consul.client.rpc.failed").increment(1);
+                    }
+                    self.note_end(request, Some(&error));
+                    return Err(error);
+                }
+            };
+            match result {
+                Ok(answer) => {
+                    self.note_end(request, None);
+                    return Ok(answer);
+                }
+                Err(error) => router.failed(target, error, began.elapsed()),
+            }
+        }
+    }
+
+    /// Tells a client agent's answers what a request has shown. A write that has failed may still have been executed.
+    fn note_end(&self, request: Request<'_>, error: Option<&Error>) {
+        let Some(answers) = self.offline_answers() else { return };
+        if request.spec.may_change_discovery() {
+            answers.handle(Input::Wrote);
+        }
+
+        match error {
+            None if request.spec.needs_leader(request.mode) => answers.handle(Input::ReachedLeader),
+            Some(error) if error.is_unknown_token() => {
+                answers.handle(Input::UnknownToken(token_digest(request.may.secret())))
+            }
+            _ => {}
+        }
+    }
+
+    fn plan(&self, Request { spec, mode, blocks, .. }: Request<'_>) -> Plan {
+        let patience = match self.caller {
+            _ if self.is_prompt => Patience::None,
+            Caller::Peer => Patience::Forwarded,
+            Caller::Agent | Caller::Task => Patience::Full,
+        };
+        let (needs_leader, is_repeatable) = (spec.needs_leader(mode), spec.is_repeatable);
+        Plan { needs_leader, is_repeatable, hold: self.client.hold, blocks, patience }
+    }
+
+    /// The server in this process, if it relays this method to Consul now.
+    pub(crate) fn relay_for(&self, spec: &MethodSpec) -> Option<&LocalServer> {
+        self.own_server().filter(|server| spec.is_relayed && server.relays())
+    }
+
+    /// The servers for this request, and the token that they get.
+    fn path(&self, request: Request<'_>) -> Result<(Path<'_>, Arc<dyn Authorizer>), Error> {
+        let may = Arc::clone(request.may);
+        if let Some(server) = self.relay_for(request.spec) {
+            // Any Consul server passes a request on to the datacenter that owns it.
+            let is_local = self.server().is_some() && server.owner_of(request.spec).is_none();
+            let servers = server.relay_servers(self.caller, is_local && request.spec.needs_leader(request.mode));
+            return Ok((servers.map_or(Path::Server(server), Path::Client), may));
+        }
+        let (server, datacenter, may) = match &self.role {
+            Role::Client { servers, .. } => return Ok((Path::Client(servers), may)),
+            Role::Server(server) => match server.owner_of(request.spec) {
+                None => return Ok((Path::Server(server), may)),
+                Some(primary) => (server, primary, server.forwarded(may.secret())),
+            },
+            Role::OtherDatacenter(server) => (server, self.datacenter(), may),
+        };
+        Ok((Path::Datacenter(server.datacenters().get(datacenter).ok_or(Error::NoPath)?), may))
+    }
+}
+
+impl Path<'_> {
+    fn view<T>(&self, look: impl FnOnce(View<'_>) -> T) -> T {
+        match self {
+            Path::Server(server) => look(server.view()),
+            Path::Client(servers) => servers.with(|servers| look(View::Client(servers))),
+            Path::Datacenter(datacenter) => datacenter.servers.with(|servers| look(View::Datacenter(servers))),
+        }
+    }
+
+    /// The client for an attempt at this server, and what that attempt must wait for.
+    fn client(&self, cluster: &Cluster, address: SocketAddr) -> (RpcClient, Option<Vetting>) {
+        let mut client = cluster.client.clone();
+        let vetting = match self {
+            Path::Datacenter(datacenter) => return (datacenter.client.clone(), None),
+            Path::Client(servers) => servers.vetter().guard(&mut client, address, || servers.addresses(|_| true)),
+            Path::Server(server) if server.relays() => None,
+            Path::Server(server) => server.parts.vetter.guard(&mut client, address, || {
+                server.raft_configuration().iter().filter_map(|peer| peer.address.parse().ok()).collect()
+            }),
+        };
+        (client, vetting)
+    }
+
+    /// Runs an attempt at another server, and reports a failure to that server's list.
+    async fn send<T>(
+        &self,
+        router: &Router,
+        address: SocketAddr,
+        cluster: &Cluster,
+        vetting: Option<Vetting>,
+        attempt: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        if let Path::Datacenter(datacenter) = self {
+            counter!("consul.rpc.cross-dc", "datacenter" => datacenter.client.datacenter.to_string()).increment(1);
+        }
+
+        let own = if let Path::Client(servers) = self { Some(*servers) } else { None };
+        let vetted = async {
+            if let Some(vetting) = vetting {
+                vetting.await?;
+            }
+            attempt.await
+        };
+        let watched = own.filter(|_| cluster.is_urgent);
+        let silence = watched.map(|servers| servers.until_silent(&cluster.client, address).boxed());
+
+        let result = tokio::select! {
+            biased;
+            result = vetted => result,
+            () = self.lost(router, address, cluster.is_quiet) => Err(Error::abandoned()),
+            Some(()) = OptionFuture::from(silence) => Err(Error::abandoned()),
+        };
+        match (self, result.as_ref().err().filter(|error| blames_server(error))) {
+            (Path::Client(servers), Some(_)) => servers.failed(address),
+            (Path::Datacenter(datacenter), Some(error)) => datacenter.failed(address, error),
+            _ => {}
+        }
+        result
+    }
+
+    /// Returns when the attempt at this server is to be abandoned.
+    async fn lost(&self, router: &Router, address: SocketAddr, is_quiet: bool) {
+        if !router.least_wait().is_zero() {
+            Box::pin(sleep(router.least_wait())).await;
+        }
+        let expected = if is_quiet { router.longest_block() } else { Duration::ZERO };
+        let is_lost = || self.view(|view| router.is_lost(view, address));
+        match self {
+            Path::Server(server) => tokio::select! {
+                () = until(server.position(), is_lost) => {}
+                () = Box::pin(until(server.relay_leader_changes(), is_lost)) => {}
+            },
+            Path::Client(servers) => until(servers.changes(), is_lost).await,
+            Path::Datacenter(datacenter) => tokio::select! {
+                () = until(datacenter.servers.changes(), is_lost) => {}
+                () = Box::pin(self.overdue(router, address, expected)), if !expected.is_zero() => {}
+                never = Box::pin(datacenter.probe_while_waiting(expected)) => match never {},
+            },
+        }
+    }
+
+    /// Returns when a blocking query is late and another server could answer it. A server that is cut off from its
+    /// leader answers probes, but not the queries that it has forwarded.
+    async fn overdue(&self, router: &Router, address: SocketAddr, expected: Duration) {
+        sleep(expected + OVERDUE).await;
+        if !self.view(|view| router.has_alternative(view, address)) {
+            std::future::pending().await
+        }
+    }
+}
+
+/// Returns when a condition is true. It is checked again after each of the `changes`.
+async fn until<T>(mut changes: watch::Receiver<T>, condition: impl Fn() -> bool) {
+    while !condition() && changes.changed().await.is_ok() {}
+}

@@ -1,0 +1,44 @@
+//! Lets a follower use something that a client has just written through another server.
+
+use std::sync::Arc;
+
+use acl::{AllowAll, Authorizer, Secret};
+use server::ReadMode;
+use tokio::time::timeout;
+
+use super::index::LeaderIndex;
+use crate::{Cluster, Error, LocalServer};
+
+impl LocalServer {
+    /// Waits until this server has applied every write that was acknowledged before this call.
+    pub async fn catch_up_with_leader(&self, mode: ReadMode) -> Result<(), Error> {
+        let (cluster, anonymous): (_, Arc<dyn Authorizer>) = (Cluster::local(self), Arc::new(AllowAll));
+        let index = cluster.run(&LeaderIndex { require_consistent: mode == ReadMode::Consistent }, &anonymous).await?;
+        let applied = timeout(cluster.hold(), self.await_state(|| self.state().applied() >= index));
+        applied.await.map_err(|_| state::Error::failed("this server has not caught up with the leader").into())
+    }
+
+    /// Like [`LocalServer::resolve`]. A server that is still copying the leader's data waits before it refuses a token.
+    pub async fn resolve_after_start(&self, token: &Secret) -> Result<Arc<dyn Authorizer>, Error> {
+        let is_copying = !self.has_caught_up() && !self.relays() && self.leader().is_some();
+
+        match self.resolve(token).await {
+            Err(Error::Refused(_)) if is_copying => {
+                let _ = timeout(Cluster::local(self).hold(), self.await_state(|| self.has_caught_up())).await;
+                self.resolve(token).await
+            }
+            resolved => resolved,
+        }
+    }
+
+    /// Like [`LocalServer::resolve`]. A token is unknown only if the leader does not know it either.
+    pub async fn resolve_newest(&self, token: &Secret) -> Result<Arc<dyn Authorizer>, Error> {
+        match self.resolve(token).await {
+            Err(Error::Refused(_)) if !self.is_leader() && !self.relays() => {
+                self.catch_up_with_leader(ReadMode::Default).await?;
+                self.resolve(token).await
+            }
+            resolved => resolved,
+        }
+    }
+}

@@ -1,0 +1,46 @@
+//! Questions about indexes: the leader's newest one, and when others were applied.
+
+use std::sync::Arc;
+
+use acl::Authorizer;
+use serde::{Deserialize, Serialize};
+use server::ReadMode;
+use state::{Index, Level};
+
+use super::endpoint::Endpoint;
+use crate::{Error, LocalServer, MethodSpec};
+
+/// Asks the leader for an index that covers all acknowledged writes. Every read shows indexes, so this needs no
+/// permission.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct LeaderIndex {
+    pub require_consistent: bool,
+}
+
+impl Endpoint for LeaderIndex {
+    const SPEC: MethodSpec = MethodSpec::read("Curule.LeaderIndex", Level::MESH);
+    type Answer = Index;
+
+    async fn run(self, server: &LocalServer, _may: &Arc<dyn Authorizer>) -> Result<Index, Error> {
+        server.prove(if self.require_consistent { ReadMode::Consistent } else { ReadMode::Default }).await?;
+        Ok(server.state().applied())
+    }
+}
+
+/// Asks any server when the changes with these indexes were applied. Curule extension.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ChangeTimesOf {
+    pub indexes: Vec<u64>,
+}
+
+impl Endpoint for ChangeTimesOf {
+    const SPEC: MethodSpec = MethodSpec::read("Curule.ChangeTimes", Level::MESH).on_any_server();
+    /// Seconds since 1970, in the order of the indexes; zero where the time is not known.
+    type Answer = Vec<i64>;
+
+    async fn run(self, server: &LocalServer, _may: &Arc<dyn Authorizer>) -> Result<Vec<i64>, Error> {
+        Ok(self.indexes.into_iter().map(|index| server.change_time(Index(index)).unwrap_or(0)).collect())
+    }
+}

@@ -1,0 +1,20 @@
+//! Takes a request to the server that answers it.
+//!
+//! `call.rs` is the loop, and `router.rs` decides where each attempt goes. `local.rs` executes what arrives at this server.
+//!
+//! Invariants: rate limits and tokens are handled here, for HTTP, DNS, RPC and gRPC alike. A write that may have been
+//! executed is never sent again.
+
+pub(crate) mod call;
+mod calling;
+mod catch_up;
+pub mod endpoint;
+pub(crate) mod federation;
+pub mod follow;
+pub(crate) mod handle;
+pub mod index;
+pub(crate) mod local;
+pub(crate) mod read;
+pub mod router;
+pub(crate) mod servers;
+pub(crate) mod timer;

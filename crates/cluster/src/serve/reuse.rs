@@ -1,0 +1,150 @@
+//! The server's side: runs the reads of one call, and sends the responses that the agent lacks.
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use acl::{Authorizer, Secret};
+use answers::READS_MAX;
+use answers::chunks::{Chunked, Positions, SMALL_BYTES_MAX};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use server::{CacheableResult, Encoded, ReadMode, ReadOptions, SharedBody};
+use state::Index;
+use state::kv::Octets;
+use wire::rpc::Fault;
+
+use super::Call;
+use super::serve_query::in_turns;
+use crate::Error;
+use crate::rpc::reuse::{Body, Read, ReadResult, Reply, Request};
+use crate::rpc::unreadable;
+
+/// Smaller responses are empty. Their index may move without a change that would invalidate them, so they are not cached.
+const CACHED_BYTES_MIN: usize = 32;
+/// Responses up to this size are cheap to encode, so they are cached only if they are asked for again.
+const ONE_OFF_BYTES_MAX: usize = 1 << 10;
+/// Once a call has encoded or sent this much, its other reads are left to plain calls.
+const WORK_BYTES_MAX: usize = 8 << 20;
+
+pub(crate) async fn answer(call: Call) -> Result<Reply, Error> {
+    let (request, options): (Request, _) = (call.read()?, call.options.read_options());
+    let blocks = !options.min_index.is_zero();
+    let reads_max = if blocks { 1 } else { READS_MAX };
+    if request.reads.len() > reads_max {
+        return Err(Error::Other(format!("this call may have at most {reads_max} reads")));
+    }
+    let mut batch = Batch { call: &call, request: &request, reply: Reply::default(), work_bytes: 0, last_token: None };
+    for read in &request.reads {
+        let work_before = batch.work_bytes;
+        let result = if let Some(known) = read.follows.as_ref().filter(|_| blocks) {
+            in_turns(Box::pin(batch.follow(read, known, &options)).as_mut()).await
+        } else {
+            let running = pin!(batch.run(read, &options));
+            if blocks { in_turns(running).await } else { running.await }
+        };
+        batch.reply.results.push(match result {
+            Ok(result) => result,
+            // The route finds the next leader for the whole call.
+            Err(Error::NoLeader) => return Err(Error::NoLeader),
+            Err(error) => {
+                let Fault { text, kind } = error.into();
+                ReadResult { error: text, error_kind: kind, ..ReadResult::default() }
+            }
+        });
+        if !blocks && batch.work_bytes - work_before > SMALL_BYTES_MAX {
+            tokio::task::yield_now().await;
+        }
+    }
+    Ok(batch.reply)
+}
+
+struct Batch<'a> {
+    call: &'a Call,
+    request: &'a Request,
+    reply: Reply,
+    work_bytes: usize,
+    /// The token of the last read, which is mostly that of the next one.
+    last_token: Option<(&'a Secret, Arc<dyn Authorizer>)>,
+}
+
+impl<'a> Batch<'a> {
+    /// See [`Read::follows`].
+    async fn follow(&mut self, read: &'a Read, known: &Octets, options: &ReadOptions) -> Result<ReadResult, Error> {
+        // A server that has not caught up would refuse a token that it does not have yet.
+        self.call.server.prove(options.mode).await?;
+        let Some(permissions) = self.call.server.watch_token(read.token.expose())? else {
+            return Ok(ReadResult::default());
+        };
+        let at_once = ReadOptions { min_index: Index(0), ..options.clone() };
+        let current = Box::pin(self.run(read, &at_once)).await?;
+        if current.digest != *known {
+            return Ok(current);
+        }
+        let blocking = ReadOptions { min_index: Index(current.index), ..options.clone() };
+        tokio::select! {
+            biased;
+            () = permissions.touched() => {}
+            changed = self.run(read, &blocking) => return changed,
+        }
+        self.last_token = None;
+        Box::pin(self.run(read, &at_once)).await
+    }
+
+    async fn run(&mut self, read: &'a Read, options: &ReadOptions) -> Result<ReadResult, Error> {
+        let server = &self.call.server;
+        let query = crate::rpc::decoder_of_reused(&read.method).map(|decode| decode(&read.args.0)).transpose()?;
+        // Other reads must not wait while the primary datacenter is asked for a token.
+        let is_accepted = self.work_bytes <= WORK_BYTES_MAX && !server.must_fetch(&read.token);
+        // The audit log needs each read as a call of its own.
+        let is_accepted = is_accepted && !server.audits_calls();
+        let Some(query) = query.filter(|query| is_accepted && query.reuse().is_some()) else {
+            return Ok(ReadResult::default());
+        };
+        server.admit(query.spec())?;
+        let may = match &self.last_token {
+            Some((token, may)) if **token == read.token => Arc::clone(may),
+            _ => Arc::clone(&self.last_token.insert((&read.token, server.resolve_for_call(&read.token).await?)).1),
+        };
+        let key = cache_key(read);
+        let (answer, basis) = match server.read_shared(&*query, options, &may, Some(&key)).await? {
+            CacheableResult::Kept(encoded) => return Ok(self.name(read, &encoded, options.mode)),
+            CacheableResult::Fresh { answer, basis } => (answer, Some(basis)),
+            CacheableResult::Uncacheable(answer) => (answer, None),
+        };
+        let body = query.body(query.answer_fields(answer.answer, self.call)?).map_err(|error| unreadable(&error))?;
+        self.work_bytes += body.len();
+        let is_wanted =
+            || body.len() > ONE_OFF_BYTES_MAX || !options.min_index.is_zero() || server.answers().was_requested(&key);
+        let basis = basis.filter(|_| body.len() >= CACHED_BYTES_MIN && is_wanted());
+        let encoded = Encoded::new(SharedBody::new(body), &answer.meta);
+        if let Some(basis) = basis {
+            server.answers().put(&key, basis, encoded.clone());
+        }
+        Ok(self.name(read, &encoded, options.mode))
+    }
+
+    /// Names the response to a read, and adds it to the reply if the agent needs it.
+    fn name(&mut self, read: &Read, encoded: &Encoded, mode: ReadMode) -> ReadResult {
+        let chunked = encoded.body.derived(Chunked::split);
+        let digest = Octets(Bytes::copy_from_slice(&chunked.digest));
+        let is_known = read.held.0.as_chunks().0.contains(&chunked.digest)
+            || self.reply.bodies.iter().any(|body| body.digest == digest);
+        if !is_known && (self.request.wants_large || !chunked.is_large()) {
+            self.work_bytes += chunked.bytes.len() + self.request.chunks.0.len();
+            let pieces = chunked.pieces(&Positions::of(&self.request.chunks.0));
+            self.reply.bodies.push(Body { digest: digest.clone(), pieces });
+        }
+        let meta = self.call.server.meta_of(encoded, mode);
+        self.reply.known_leader = meta.known_leader;
+        self.reply.last_contact =
+            self.reply.last_contact.max(meta.last_contact.as_nanos().try_into().unwrap_or(u64::MAX));
+        ReadResult { digest, index: meta.index.0, filtered: meta.filtered, ..ReadResult::default() }
+    }
+}
+
+fn cache_key(read: &Read) -> String {
+    let mut key = ["reuse ", &read.method, " "].concat();
+    STANDARD.encode_string(&read.args.0, &mut key);
+    key
+}
