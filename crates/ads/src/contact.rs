@@ -4,6 +4,8 @@
 //! Invariants: the watches share one probe, which ends with the last of them. The probe restarts their queries only at a
 //! server that names a leader.
 //!
+//! If servers without a leader ended their stale queries instead, they would answer all of them during an election.
+//!
 //! Only the watches for gRPC clients use it. An agent with idle proxies sends no probes.
 
 use std::convert::Infallible;

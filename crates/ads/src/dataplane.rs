@@ -1,6 +1,6 @@
 //! `DataplaneService`: what Consul Dataplane asks a server before it starts Envoy.
 
-use cluster::serve::grpc::{require_default_tenant, token};
+use cluster::rpc::grpc::{require_default_tenant, token};
 use cluster::{Error, LocalServer, MethodSpec};
 use net::grpc::{Method, Port};
 use server::{ReadMode, ReadOptions, Server};

@@ -66,7 +66,7 @@ fn open(
     discovery: Arc<Discovery>,
     request: Request<Streaming<DeltaDiscoveryRequest>>,
 ) -> Messages<DeltaDiscoveryResponse> {
-    let (token, requests) = (cluster::serve::grpc::token(&request), request.into_inner());
+    let (token, requests) = (cluster::rpc::grpc::token(&request), request.into_inner());
     let (responses, mut queue) = mpsc::channel(QUEUED_MAX);
     tokio::spawn(async move {
         let Ok(last) = responses.reserve().await else { return };

@@ -3,7 +3,8 @@
 //! Invariants: a proxy plans only with values that its token may read. A watch ends with its last proxy.
 //!
 //! A server reads most inputs once for all proxies, without a token. A proxy whose token may not read all of such a
-//! value gets a watch for its token instead. Client agents have only watches for a token.
+//! value gets a watch for its token instead. Client agents have only watches for a token. On Kubernetes each pod
+//! has its own token, so no two proxies would share such a watch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use acl::{AllowAll, Authorizer};
-use cluster::LocalServer;
-use cluster::features::deregistration::{Announcement, TakeOrder};
+use cluster::features::deregistration::{Announcement, Orders, TakeOrder};
 use gossip::serf::consul::CURULE_LEVEL_TAG;
 use gossip::serf::member::MemberStatus;
 use local::change::Change;
@@ -41,8 +40,8 @@ impl Agent {
     }
 
     /// Gossips the tickets of this server's orders.
-    pub(crate) async fn announce_orders(&self, server: &LocalServer) {
-        while let Some(Announcement { node, ticket, sent }) = server.next_announcement().await {
+    pub(crate) async fn announce_orders(&self, orders: &Orders) {
+        while let Some(Announcement { node, ticket, sent }) = orders.next_announcement().await {
             // The caller may have given up.
             let _ = sent.send(self.announce(&node, &ticket).await);
         }

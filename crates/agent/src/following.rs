@@ -1,10 +1,12 @@
 //! A server's background tasks: those of the leader, and lookups of the agent's own tokens in the primary datacenter.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use acl::Secret;
-use cluster::LocalServer;
+use cluster::features::federation_state::follow_gateways;
+use cluster::{Features, LocalServer};
 
 use crate::Agent;
 
@@ -13,15 +15,16 @@ const TOKEN_REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Agent {
     /// Runs until the agent stops.
-    pub async fn run_server_tasks(self, server: LocalServer) {
+    pub async fn run_server_tasks(self, features: Arc<Features>) {
+        let server = &features.server;
         tokio::select! {
-            () = server.clone().run_leader_tasks() => {}
-            () = server.clone().run_migration() => {}
-            () = server.refresh_migration_pool(|| self.exchange_with_consul()) => {}
-            never = server.clone().renew_peering_certificate() => match never {},
-            never = server.clone().follow_gateways() => match never {},
-            () = self.keep_own_tokens_known(&server), if server.remote_primary().is_some() => {}
-            () = self.announce_orders(&server) => {}
+            () = features.run_leader_tasks() => {}
+            () = Arc::clone(&features.migration).run_migration() => {}
+            () = features.migration.refresh_migration_pool(|| self.exchange_with_consul()) => {}
+            never = Arc::clone(&features.peerings).renew_peering_certificate() => match never {},
+            never = follow_gateways(server.clone()) => match never {},
+            () = self.keep_own_tokens_known(server), if server.remote_primary().is_some() => {}
+            () = self.announce_orders(&features.orders) => {}
             () = self.stopped() => {}
         }
     }

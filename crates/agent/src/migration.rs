@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::LocalServer;
+use cluster::Features;
 use cluster::features::migration::{ConsulServer, Pool};
 use futures_util::future::join_all;
 use gossip::serf::consul::{self, Migrating};
@@ -28,14 +28,15 @@ impl Agent {
     /// `told` holds the members that the migration knows already.
     pub(crate) async fn follow_migration(
         &self,
-        server: &LocalServer,
+        features: &Features,
         members: &Arc<Vec<Member>>,
         told: &mut Arc<Vec<Member>>,
     ) {
-        let (stage, reminders) = (server.stage(), *server.migration_reminders().borrow());
+        let stage = features.server.stage();
+        let reminders = *features.migration.migration_reminders().borrow();
         self.appear_as(appearance(stage, reminders)).await;
         if stage.is_some() && !Arc::ptr_eq(members, told) {
-            server.set_migration_pool(pool(members));
+            features.migration.set_migration_pool(pool(members));
             *told = Arc::clone(members);
         }
     }

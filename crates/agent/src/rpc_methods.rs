@@ -1,6 +1,6 @@
 //! RPC methods for this agent and its pools: events, keys, datacenters, streaming watches and `doctor`.
 //!
-//! Not here: methods that access the state (`cluster::rpc`).
+//! Not here: methods that access the state (`cluster::serve`).
 
 use acl::{Need, Resource};
 use cluster::rpc::LIST_DATACENTERS;
@@ -20,7 +20,7 @@ use crate::operator::{KEYRING, answer_keyring};
 pub(crate) const FIRE_EVENT: MethodSpec = MethodSpec::write("Internal.EventFire", Level::FIRST).on_any_server();
 
 impl Agent {
-    /// The methods that this agent serves in addition to those in `cluster::rpc`.
+    /// The methods that this agent serves in addition to those in `cluster::serve`.
     #[must_use]
     pub fn rpc_methods(&self) -> Vec<Method> {
         vec![

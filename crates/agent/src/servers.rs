@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::LocalServer;
+use cluster::Features;
 use gossip::serf::consul;
 use gossip::serf::identity::{Identity, Side};
 use gossip::serf::member::{Member, MemberStatus};
@@ -32,16 +32,17 @@ const BOOTSTRAP_INTERVAL: Duration = Duration::from_millis(500);
 impl Agent {
     /// Bootstraps the cluster or waits to be added, and reports members to the leader's tasks. Runs until the agent
     /// stops. `expect` is the number of servers needed to bootstrap; zero means wait to be added.
-    pub async fn maintain_server_membership(self, server: LocalServer, expect: usize) {
+    pub async fn maintain_server_membership(self, features: Arc<Features>, expect: usize) {
+        let server = features.server.clone();
         let (mut position, mut force_leaves) = (server.position(), server.force_leaves());
         let (mut reporter, mut told, mut up, mut led) = (Reporter::default(), String::new(), BTreeSet::new(), false);
-        let (mut reminders, mut migration_knows) = (server.migration_reminders(), Arc::default());
+        let (mut reminders, mut migration_knows) = (features.migration.migration_reminders(), Arc::default());
         let mut cluster = None;
         let mut asking = JoinSet::new();
         loop {
             let current = position.borrow_and_update().clone();
             let members = self.lan_view().unwrap_or_default();
-            self.follow_migration(&server, &members, &mut migration_knows).await;
+            self.follow_migration(&features, &members, &mut migration_knows).await;
             if current.identity.cluster.is_some_and(|id| cluster.replace(id).is_some_and(|before| before != id)) {
                 tokio::spawn(self.clone().join_pool_of(Arc::clone(&current)));
             }

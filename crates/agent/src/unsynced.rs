@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster::LocalServer;
+use cluster::Features;
 use cluster::features::unsynced::{Message, OwnInstances};
 use futures_util::future::join_all;
 use gossip::serf::consul;
@@ -74,7 +74,7 @@ async fn handle_packets(agent: &Agent, mut packets: mpsc::Receiver<Bytes>, writt
     while packets.recv_many(&mut batch, BATCH_MAX).await > 0 {
         while writes.try_join_next().is_some() {}
         let members = agent.lan_view().unwrap_or_default();
-        let leader = agent.cluster().server().filter(|server| server.is_leader());
+        let leader = agent.cluster().features().filter(|features| features.server.is_leader());
         let mut own = None;
         let mut replies = Vec::new();
 
@@ -87,7 +87,7 @@ async fn handle_packets(agent: &Agent, mut packets: mpsc::Receiver<Bytes>, writt
                     replies.push((server, Message::Answer(answer).encode()));
                 }
                 (Message::Answer(answer), Some(leader)) => {
-                    if let Some(write) = leader.take_answer(&answer).filter(|_| writes.len() < WRITES_MAX) {
+                    if let Some(write) = leader.unsynced.take_answer(&answer).filter(|_| writes.len() < WRITES_MAX) {
                         writes.spawn(write);
                         written.notify_one();
                     }
@@ -107,16 +107,18 @@ async fn review_added_checks(agent: &Agent, written: &Notify) {
         sleep(REVIEW_INTERVAL).await;
 
         let mut packets = Vec::new();
-        if let Some(leader) = agent.cluster().server().filter(|server| server.is_leader()) {
+        if let Some(leader) = agent.cluster().features().filter(|features| features.server.is_leader()) {
             let members = agent.lan_view().unwrap_or_default();
-            let nodes = unsynced::nodes(&leader.state()).into_iter().choose_multiple(&mut rand::rng(), REVIEWED_MAX);
+            let nodes =
+                unsynced::nodes(&leader.server.state()).into_iter().choose_multiple(&mut rand::rng(), REVIEWED_MAX);
             packets.extend(nodes.iter().flat_map(|node| questions(leader, &members, node)));
 
             // An agent that has gone back to an older release cannot say that its instance has recovered.
             let older = members.iter().filter(|member| member.status == MemberStatus::Alive && !takes_part(member));
             for member in older.filter(|member| nodes.contains(&member.name)) {
-                let questions = leader.question_agent(&member.name, member.tag("id"));
-                join_all(questions.iter().filter_map(|question| leader.take_answer(&question.withdrawal()))).await;
+                let questions = leader.unsynced.question_agent(&member.name, member.tag("id"));
+                join_all(questions.iter().filter_map(|question| leader.unsynced.take_answer(&question.withdrawal())))
+                    .await;
             }
         }
 
@@ -128,11 +130,11 @@ async fn review_added_checks(agent: &Agent, written: &Notify) {
     }
 }
 
-fn questions(leader: &LocalServer, members: &[Member], node: &str) -> Vec<(String, Bytes)> {
+fn questions(leader: &Features, members: &[Member], node: &str) -> Vec<(String, Bytes)> {
     let Some(member) = find(members, node) else { return Vec::new() };
-    let packet = |question| Message::Question(leader.config().node_name.clone(), question).encode();
+    let packet = |question| Message::Question(leader.server.config().node_name.clone(), question).encode();
 
-    let questions = leader.question_agent(&member.name, member.tag("id"));
+    let questions = leader.unsynced.question_agent(&member.name, member.tag("id"));
     questions.into_iter().map(|question| (member.name.clone(), packet(question))).collect()
 }
 

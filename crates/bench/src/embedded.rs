@@ -26,11 +26,8 @@ const HOUR: Duration = Duration::from_secs(3600);
 /// ACLs are on if there is a management token.
 pub(crate) fn start(management: Option<&str>) -> Result<Api> {
     let client = RpcClient::new(Pool::new(Default::default()), DATACENTER, HOUR);
-    let cluster = Cluster::local(&cluster::LocalServer::new(
-        Server::start(server_config(management))?,
-        client,
-        Default::default(),
-    ));
+    let cluster =
+        Cluster::local(&cluster::Features::new(Server::start(server_config(management))?, client, Default::default()));
     let reloadable = Reloadable { node_meta: Default::default(), discard_check_output: false, enable_debug: false };
     let unused = || -> api::Ordered { Box::pin(async { Err("this route does not exist here".to_owned()) }) };
     Ok(Api {

@@ -1,5 +1,6 @@
 //! Servers for the tests of this crate.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use acl::AllowAll;
@@ -8,7 +9,7 @@ use server::{Config, Server};
 use state::Command;
 
 use crate::rpc::RpcClient;
-use crate::{Error, LocalServer};
+use crate::{Error, Features, LocalServer};
 
 /// One server that leads at once.
 pub(crate) fn config() -> Config {
@@ -34,8 +35,12 @@ pub(crate) fn config() -> Config {
 }
 
 pub(crate) fn start(config: Config) -> LocalServer {
+    start_with_features(config).server.clone()
+}
+
+pub(crate) fn start_with_features(config: Config) -> Arc<Features> {
     let client = RpcClient::new(Pool::new(Default::default()), "dc1", Duration::ZERO);
-    LocalServer::new(Server::start(config).unwrap(), client, Default::default())
+    Features::new(Server::start(config).unwrap(), client, Default::default())
 }
 
 impl LocalServer {

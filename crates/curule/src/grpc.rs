@@ -29,7 +29,7 @@ pub(crate) struct Grpc {
 /// The gRPC methods of a server's RPC port and of its public ports. A client agent has none of them.
 pub(crate) fn server_methods(runtime: &Runtime, agent: &Agent) -> impl Iterator<Item = Method> + use<> {
     let streaming = runtime.merged.bool("rpc.enable_streaming").unwrap_or(true);
-    agent.cluster().server().map(|server| server.grpc_methods(streaming)).into_iter().flatten()
+    agent.cluster().features().map(|features| features.grpc_methods(streaming)).into_iter().flatten()
 }
 
 /// The ports that this configuration serves.

@@ -8,7 +8,7 @@ use agent::Agent;
 use cluster::rpc::RpcClient;
 use cluster::rpc::audit::{self, Audit, Protocol};
 use cluster::serve::{Dispatcher, Methods};
-use cluster::{Cluster, LocalServer, Servers};
+use cluster::{Cluster, Features, LocalServer, Servers};
 use config::runtime::{Listen, Runtime};
 use net::grpc;
 use net::tls::rpc::Policy;
@@ -100,22 +100,23 @@ impl Role {
             .map_err(|error| error.to_string())?
             .map_err(|error| format!("Failed to start Consul server: {error}"))?;
         last_seen::keep_writing(runtime, node_id);
-        let server = LocalServer::new(server, client, cluster_settings);
-        let cluster = Cluster::local(&server);
+        let features = Features::new(server, client, cluster_settings);
+        let server = features.server.clone();
+        let cluster = Cluster::local(&features);
         rate_limits::apply(runtime, &cluster);
         let agent = Agent::start(settings::agent(runtime, node_id), settings::reloadable(runtime), cluster)?;
-        tokio::spawn(agent.clone().run_server_tasks(server.clone()));
+        tokio::spawn(agent.clone().run_server_tasks(Arc::clone(&features)));
         let enrollment = crate::enrollment::registrar(runtime, agent.clone(), tls.clone())?.start();
         let stop = CancellationToken::new();
         let dispatcher = Dispatcher {
-            server: server.clone(),
+            features: Arc::clone(&features),
             methods: Methods::new(agent.rpc_methods().into_iter().chain(enrollment).collect()),
             grpc: grpc::Methods::new(crate::grpc::server_methods(runtime, &agent)).observed(agent.grpc_audit()),
         };
         let listening = listen(dispatcher, runtime, tls, stop.clone())?;
         agent.start_gossip(settings::gossip(runtime, node_id, server.gateways().cloned())).await?;
         let expect = usize::try_from(runtime.bootstrap_expect).ok().filter(|_| !runtime.is_read_replica()).unwrap_or(0);
-        tokio::spawn(agent.clone().maintain_server_membership(server.clone(), expect));
+        tokio::spawn(agent.clone().maintain_server_membership(features, expect));
         Ok(Role::Server { agent, server, listening, stop })
     }
 

@@ -147,10 +147,10 @@ pub(crate) fn cluster(runtime: &Runtime, for_peers: Option<IssuedIdentity>) -> R
         primary: Some(runtime.primary_datacenter.clone()).filter(|_| follows_primary(runtime)),
         replicates_tokens: runtime.acl.enable_token_replication,
         replaces_own: runtime.acl.replace_on_join,
-        lookups: lookups(runtime)?,
     };
     Ok(cluster::Settings {
         federation,
+        lookups: lookups(runtime)?,
         mirrors: runtime.kv_mirrors.iter().map(mirror).collect(),
         ca: crate::authority::settings(runtime)?,
         coordinates: coordinates(runtime),

@@ -35,7 +35,7 @@ pub(crate) fn method(agent: &Agent, watches: &Arc<Watches>) -> Method {
 fn open(offers: Arc<Offers>, request: Request<Streaming<DiscoveryRequest>>) -> Messages<DiscoveryResponse> {
     let session = Session {
         offers,
-        token: cluster::serve::grpc::token(&request),
+        token: cluster::rpc::grpc::token(&request),
         requests: request.into_inner(),
         id: None,
         stream: Stream::default(),

@@ -50,8 +50,8 @@ pub(super) fn context(settings: &Settings) -> Option<ProbeContext> {
 
 impl Agent {
     pub(crate) async fn run_external_checks(self) {
-        if let Some(server) = self.cluster().server() {
-            server.yield_checks_to(&self.settings().esm_service);
+        if let Some(features) = self.cluster().features() {
+            features.external.yield_checks_to(&self.settings().esm_service);
         }
 
         let Some(context) = &self.shared.runners.external else { return };

@@ -8,7 +8,7 @@ use std::time::Duration;
 use acl::{Authorizer, Need, Resource, Secret};
 use cluster::rpc::audit::Protocol;
 use cluster::serve::Call;
-use cluster::{Error, LocalServer, MethodSpec};
+use cluster::{Error, Features, LocalServer, MethodSpec};
 use doctor::Unchecked;
 use doctor::facts::{AgentFacts, Certificate, Peer, Process, ServerFacts, Token, Trouble};
 use futures_util::future::join_all;
@@ -85,15 +85,15 @@ impl Agent {
     }
 
     pub(super) async fn own_facts(&self, depth: Depth, may: &dyn Authorizer) -> AgentFacts {
-        let server = self.cluster().server();
-        let leader = server.filter(|server| server.is_leader() && may.allows(Need::read(Resource::Operator)));
+        let features = self.cluster().features();
+        let leader = features.filter(|it| it.server.is_leader() && may.allows(Need::read(Resource::Operator)));
         let leading = async { Some(leader?.leader_facts(may, depth == Depth::Full).await) };
         let (process, tokens, leading) = tokio::join!(self.process_facts(), self.token_facts(), leading);
         let (leader, not_known) = leading.unzip();
         let mut facts = AgentFacts {
             now: wall_clock().unix_seconds(),
             process,
-            server: server.map(|server| ServerFacts { leader, ..server_facts(server) }),
+            server: features.map(|features| ServerFacts { leader, ..server_facts(features) }),
             unchecked: not_known.flatten().into_iter().collect(),
             ..AgentFacts::default()
         };
@@ -134,7 +134,7 @@ impl Agent {
         }
         let own = self.shared.own_certificates.lock();
         // A server stops renewing its certificate when the last peer is gone.
-        let is_in_use = self.cluster().server().is_none_or(LocalServer::accepts_peers);
+        let is_in_use = self.cluster().features().is_none_or(|features| features.peerings.accepts_peers());
         if let Some(issued) = own.issued.certificate().filter(|_| is_in_use)
             && let Ok(issued) = ca::Certificate::from_der(&issued)
         {
@@ -167,7 +167,8 @@ fn tokens_in_use(own: &OwnTokens, replicates: bool) -> Vec<(&'static str, Secret
 }
 
 /// None of this waits for the replica's thread, which a hung disk blocks.
-fn server_facts(server: &LocalServer) -> ServerFacts {
+fn server_facts(features: &Features) -> ServerFacts {
+    let server = &features.server;
     let view = server.position().borrow().clone();
     let peers = view.configuration.peers.values();
     let peers = peers.map(|peer| Peer { id: peer.id.clone(), address: server.address_of(peer), is_voter: peer.voter });
@@ -181,7 +182,7 @@ fn server_facts(server: &LocalServer) -> ServerFacts {
         is_catching_up: !server.has_caught_up(),
         is_cut_off: is_cut_off(server),
         is_migrating: view.stage.is_some(),
-        has_backups: Some(server.has_backups()),
+        has_backups: Some(features.backups.has_backups()),
         peers: peers.collect(),
         troubles: troubles.collect(),
         leader: None,

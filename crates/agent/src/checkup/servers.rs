@@ -47,7 +47,7 @@ pub(crate) struct Time {
 }
 
 pub(crate) async fn answer_clock(_agent: Agent, call: Call) -> Result<Time, Error> {
-    Ok(Time { server: call.server.node_id().to_owned(), unix_millis: unix_millis() })
+    Ok(Time { server: call.server().node_id().to_owned(), unix_millis: unix_millis() })
 }
 
 fn unix_millis() -> i64 {

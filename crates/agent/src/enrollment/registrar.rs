@@ -13,6 +13,7 @@ use cluster::features::ca::Sign;
 use cluster::rpc::{AUTO_CONFIG, AUTO_ENCRYPT};
 use cluster::serve::{Call, Method};
 use cluster::tokens::auth_method::Introductions;
+use cluster::tokens::endpoint::create_agent_token;
 use net::tls::enrolled::{MeshRoots, Part};
 use net::tls::rpc::Policy;
 use prost::Message as _;
@@ -132,7 +133,7 @@ impl Registrar {
         let tokens = cluster.read(&local, &ReadOptions::default(), may).await?.answer;
         match tokens.iter().find(|token| is_wanted(token)) {
             Some(token) => Ok(token.secret_id.clone()),
-            None => Ok(cluster.server().ok_or(Error::NoLeader)?.create_agent_token(wanted).await?.secret_id),
+            None => Ok(create_agent_token(cluster.server().ok_or(Error::NoLeader)?, wanted).await?.secret_id),
         }
     }
 }

@@ -10,14 +10,13 @@ use std::borrow::Cow;
 use super::Level;
 
 /// Our module paths, and Consul's names for the same parts.
-const MODULES: [(&str, &str); 27] = [
+const MODULES: [(&str, &str); 26] = [
     ("server::turn", "agent.server.raft"),
     ("server::raft", "agent.server.raft"),
     ("server::autopilot", "agent.server.autopilot"),
     ("server::leader", "agent.leader"),
     ("server::session", "agent.server"),
     ("server::snapshot", "agent.server.snapshot"),
-    ("cluster::rpc", "agent.server.rpc"),
     ("server::forward", "agent.server.rpc"),
     ("server", "agent.server"),
     ("replica", "agent.server.raft"),

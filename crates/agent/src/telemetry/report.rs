@@ -15,12 +15,12 @@ impl Agent {
     /// Sets the gauges of the gossip pools and, on a server, those of raft and autopilot.
     pub async fn report_health(&self) {
         self.report_pools().await;
-        if let Some(server) = self.cluster().server() {
+        if let Some(features) = self.cluster().features() {
             let members = self.lan_view().unwrap_or_default();
             let alive: Vec<String> =
                 alive(&members, "consul").filter_map(|server| server.tags.get("id").cloned()).collect();
-            server.report(&alive).await;
-            server.report_backups();
+            features.server.report(&alive).await;
+            features.backups.report_backups();
         }
     }
 

@@ -38,9 +38,7 @@ async fn read(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Fa
     let overrides =
         if req.method == Method::POST { overrides(&decode::whole(req).await?)? } else { Overrides::default() };
     // The server names in a chain contain the trust domain, which comes from the CA.
-    if let Some(server) = caller.cluster(api).answering_server() {
-        server.await_ca().await?;
-    }
+    caller.cluster(api).await_ca().await?;
     let datacenter = req.filled("compile-dc").or_else(|| elsewhere(api, req)).unwrap_or(&api.settings.datacenter);
     let query = DiscoveryChainGet::new(req.rest(PATH), datacenter, overrides);
     serve_query(api, req, caller, &options, &query, None, |chain| Ok(Rendered::json(&Response { chain }))).await

@@ -47,7 +47,7 @@ pub fn routes() -> Vec<Route> {
 
 async fn migrate(api: &Api, req: &mut Request, caller: &Caller, action: Option<Action>) -> Result<Reply, Failure> {
     let is_here = asked_datacenter(req).is_none_or(|datacenter| datacenter == api.cluster.datacenter());
-    let Some(server) = api.cluster.server().filter(|_| is_here) else {
+    let Some(features) = api.cluster.features().filter(|_| is_here) else {
         return Err(Failure::bad_request(
             "Send this request to one of Curule's servers in the datacenter that migrates",
         ));
@@ -65,5 +65,5 @@ async fn migrate(api: &Api, req: &mut Request, caller: &Caller, action: Option<A
         end_feed_now: is_set("end-feed-now")?,
     };
     let request = MigrationRequest { action, options, is_forwarded: false };
-    Ok(Reply::json(&server.migrate(request, &api.secret(&caller.token)).await?))
+    Ok(Reply::json(&features.migration.migrate(request, &api.secret(&caller.token)).await?))
 }

@@ -1,6 +1,7 @@
 //! `/v1/peering` and `/v1/peerings`.
 
-use cluster::features::peering::{Establish, GenerateToken, PeeringDelete, PeeringQuery};
+use cluster::features::peering::PeeringQuery;
+use cluster::rpc::peering::{Establish, GenerateToken, PeeringDelete};
 use go::quote;
 use http::{Method, StatusCode};
 use serde::de::DeserializeOwned;

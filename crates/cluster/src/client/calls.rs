@@ -15,11 +15,11 @@ use tokio::time::Instant;
 use wire::msgpack;
 
 use super::read::Context;
-use crate::route::call::{Attempt, Remote, Request};
+use crate::route::call::{Attempt, Request};
 use crate::route::router::blames_server;
 use crate::rpc::reuse::{self, ReadResult, Reply, SPEC};
-use crate::rpc::{Fields, unfit};
-use crate::{Cluster, Error};
+use crate::rpc::{Fields, Remote, unfit};
+use crate::{Error, Route};
 
 /// A larger response is not decoded to find out whether it is empty.
 const EMPTY_BYTES_MAX: usize = 1 << 10;
@@ -27,7 +27,7 @@ const EMPTY_BYTES_MAX: usize = 1 << 10;
 /// The server, if it can keep answers current, and one outcome for each part.
 type Replied = Result<(Option<SocketAddr>, Vec<Outcome>), Error>;
 
-pub(super) async fn make(mut route: Cluster, mut call: Call) -> Input {
+pub(super) async fn make(mut route: Route, mut call: Call) -> Input {
     let mut limited = Vec::with_capacity(call.parts.len());
     call.parts.retain(|part| {
         let context = Context::of(&part.question);
@@ -46,7 +46,7 @@ pub(super) async fn make(mut route: Cluster, mut call: Call) -> Input {
     Input::Replied { call: call.serial, server, outcomes }
 }
 
-async fn send(route: &Cluster, call: &Call) -> Replied {
+async fn send(route: &Route, call: &Call) -> Replied {
     let began = Instant::now();
     let options = ReadOptions { min_index: call.min_index, wait: call.wait, mode: call.mode, max_stale: None };
     let Context { query, may, .. } = Context::of(&call.parts[0].question);

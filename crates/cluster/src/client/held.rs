@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use answers::{Input, Renderings, Response};
+use server::CacheableResult;
 use server::{AnyAnswer, QueryMeta, QueryResult};
 
 use super::ClientAnswers;
@@ -58,6 +59,25 @@ impl Rendering<'_> {
     pub fn keep(mut self, content: impl Any + Send + Sync, bytes: usize) {
         if let Some(total) = self.all.add(self.form, content, bytes) {
             self.held.owner.handle(Input::Rendered(Arc::clone(&self.held.response), total));
+        }
+    }
+}
+
+/// The result of a read.
+#[derive(Debug)]
+pub enum Answered {
+    /// From the server in this process, or from a plain call.
+    Result(CacheableResult),
+    /// A response that this client agent holds.
+    Held(Held),
+}
+
+impl Answered {
+    /// The result of a read for which nothing was cached or kept under a key.
+    pub fn decoded(self, query: &dyn AnyRpcQuery) -> Result<QueryResult<AnyAnswer>, Error> {
+        match self {
+            Answered::Result(result) => Ok(result.uncached()),
+            Answered::Held(held) => held.result(query),
         }
     }
 }

@@ -25,10 +25,12 @@ use tokio::sync::{Notify, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep_until};
 
-pub use self::held::{Held, Rendering};
-pub(crate) use self::read::token_digest;
+pub use self::held::{Answered, Held, Rendering};
+use self::read::token_digest;
 pub use self::read::{Cached, Leeway};
-use crate::Cluster;
+use crate::route::call::Request;
+use crate::tokens::lookup::TokenCache;
+use crate::{Error, Route};
 
 /// Which discovery reads are answered without servers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,8 +41,9 @@ pub enum Offline {
 }
 
 pub struct ClientAnswers {
-    /// It has no answers of its own.
-    route: Cluster,
+    /// It has no listener, because the results of its calls are inputs already.
+    route: Route,
+    tokens: TokenCache,
     pub(crate) offline: Offline,
     started: Instant,
     runtime: Handle,
@@ -65,12 +68,12 @@ struct Locked {
 }
 
 impl ClientAnswers {
-    pub(crate) fn new(route: Cluster, offline: Offline, denies_while_down: bool) -> Arc<Self> {
+    pub(crate) fn new(route: Route, tokens: TokenCache, offline: Offline) -> Arc<Self> {
         let datacenter = route.datacenter().to_owned();
         let locked = Locked {
             answers: Answers::new(answers::Settings {
                 datacenter,
-                denies_while_down,
+                denies_while_down: tokens.denies_while_down(),
                 bytes_max: answers::Settings::BYTES_MAX,
             }),
             effects: VecDeque::new(),
@@ -83,6 +86,7 @@ impl ClientAnswers {
 
         Arc::new(ClientAnswers {
             route,
+            tokens,
             offline,
             started: Instant::now(),
             runtime: Handle::current(),
@@ -105,6 +109,21 @@ impl ClientAnswers {
 
     pub fn handle(self: &Arc<Self>, input: Input) {
         self.handle_locked(&mut self.locked.lock(), input);
+    }
+
+    /// Notes what a request has shown. A write that has failed may still have been executed.
+    pub(crate) fn note_end(self: &Arc<Self>, request: Request<'_>, error: Option<&Error>) {
+        if request.spec.may_change_discovery() {
+            self.handle(Input::Wrote);
+        }
+
+        match error {
+            None if request.spec.needs_leader(request.mode) => self.handle(Input::ReachedLeader),
+            Some(error) if error.is_unknown_token() => {
+                self.handle(Input::UnknownToken(token_digest(request.may.secret())))
+            }
+            _ => {}
+        }
     }
 
     fn handle_locked(self: &Arc<Self>, locked: &mut Locked, input: Input) {
@@ -140,7 +159,8 @@ impl ClientAnswers {
             }
             Effect::Cancel(call) => locked.calls.remove(&call).into_iter().for_each(|task| task.abort()),
             Effect::AskExpiry(serial, question) => {
-                drop(self.spawn(move |route| probes::expiry(route, serial, question)))
+                let has_acls = self.tokens.enabled();
+                drop(self.spawn(move |route| probes::expiry(route, has_acls, serial, question)))
             }
             Effect::Probe => drop(self.spawn(probes::leader)),
             Effect::DoubtServer => self.route.servers().into_iter().for_each(crate::Servers::doubt_first),
@@ -152,7 +172,7 @@ impl ClientAnswers {
     }
 
     /// Runs a task whose result is the next input.
-    fn spawn<F>(self: &Arc<Self>, work: impl FnOnce(Cluster) -> F + Send + 'static) -> AbortHandle
+    fn spawn<F>(self: &Arc<Self>, work: impl FnOnce(Route) -> F + Send + 'static) -> AbortHandle
     where
         F: Future<Output = Input> + Send,
     {

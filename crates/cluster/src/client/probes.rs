@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use super::ClientAnswers;
 use super::read::Context;
 use crate::tokens::lookup::fetch_token;
-use crate::{Cluster, Servers, rpc};
+use crate::{Route, Servers, rpc};
 
 const TIMEOUT: Duration = Duration::from_millis(900);
 /// The server in use has this long to name a leader before the others are probed too.
@@ -31,7 +31,7 @@ impl ClientAnswers {
     }
 }
 
-pub(super) async fn leader(route: Cluster) -> Input {
+pub(super) async fn leader(route: Route) -> Input {
     let client = &route.client;
     let probe = |(at, address): (usize, SocketAddr)| async move {
         let delay = if at == 0 { Duration::ZERO } else { HEAD_START };
@@ -53,8 +53,8 @@ pub(super) async fn leader(route: Cluster) -> Input {
     Input::Probed { heard, outrun: None }
 }
 
-pub(super) async fn expiry(route: Cluster, serial: Serial, question: Arc<Question>) -> Input {
-    let end = match Context::of(&question).may.secret().filter(|secret| !secret.is_empty() && route.acls_enabled()) {
+pub(super) async fn expiry(route: Route, has_acls: bool, serial: Serial, question: Arc<Question>) -> Input {
+    let end = match Context::of(&question).may.secret().filter(|secret| !secret.is_empty() && has_acls) {
         Some(secret) => {
             fetch_token(&route.admitted(), secret).await.ok().and_then(|answer| Some(answer.token?.expires()))
         }

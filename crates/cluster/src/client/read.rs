@@ -17,10 +17,10 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::{ClientAnswers, Held, Offline};
-use crate::route::handle::{Caller, Role};
+use crate::route::handle::Caller;
 use crate::rpc::{AnyRpcQuery, Discovery};
 use crate::tokens::lookup;
-use crate::{Answered, Cluster, Cost, Error, Read};
+use crate::{Answered, Cost, Error, Read, Route};
 
 /// Queries with longer arguments get a plain call, so that the size of a shared call is bounded.
 const ARGS_BYTES_MAX: usize = 2 << 10;
@@ -71,7 +71,7 @@ impl Context {
     }
 }
 
-pub(crate) fn token_digest(token: Option<&Secret>) -> Digest {
+pub(super) fn token_digest(token: Option<&Secret>) -> Digest {
     digest(&[b"token", token.map_or("", Secret::expose).as_bytes()])
 }
 
@@ -85,11 +85,11 @@ impl Drop for Waiting<'_> {
 }
 
 impl ClientAnswers {
-    pub(crate) fn sharing(cluster: &Cluster, read: &Read<'_>) -> Sharing {
+    pub(crate) fn sharing(route: &Route, read: &Read<'_>) -> Sharing {
         // A server confirms its leadership for each consistent read. In one call, they would wait for each other.
-        let is_special = read.options.mode == ReadMode::Consistent || cluster.is_prompt || cluster.is_urgent;
+        let is_special = read.options.mode == ReadMode::Consistent || route.is_prompt || route.is_urgent;
         let is_offered =
-            || cluster.servers().and_then(crate::Servers::pick).is_none_or(|at| cluster.versions().offers_reuse(at));
+            || route.servers().and_then(crate::Servers::pick).is_none_or(|at| route.versions().offers_reuse(at));
 
         // Only a plain call checks whether the servers have the method.
         match read.query.reuse().filter(|_| !is_special && read.query.spec().level == Level::FIRST && is_offered()) {
@@ -102,15 +102,15 @@ impl ClientAnswers {
     /// With `discovery`, the answer may be from memory or corrected.
     pub(crate) fn read<'a>(
         self: &'a Arc<Self>,
-        cluster: &'a Cluster,
+        route: &'a Route,
         read: &'a Read<'a>,
         discovery: Option<&'a dyn Discovery>,
         leeway: Leeway<'a>,
     ) -> BoxFuture<'a, Result<Cached<Answered>, Error>> {
         Box::pin(async move {
-            let question = Arc::new(question_of(cluster, read, discovery)?);
+            let question = Arc::new(question_of(route, read, discovery)?);
             let caching = match leeway.cache {
-                Some(control) => Some(Box::pin(self.caching(cluster, &question, leeway.filter, control)).await?),
+                Some(control) => Some(Box::pin(self.caching(route, &question, leeway.filter, control)).await?),
                 None => None,
             };
 
@@ -139,15 +139,14 @@ impl ClientAnswers {
 
     async fn caching(
         &self,
-        cluster: &Cluster,
+        route: &Route,
         question: &Question,
         filter: &str,
         control: &CacheControl,
     ) -> Result<Box<Caching>, Error> {
         let Context { query, may, .. } = Context::of(question);
-        let Role::Client { tokens, .. } = &cluster.role else { return Err(Error::other("this agent has no cache")) };
 
-        let rights = tokens.rights(cluster, may.secret());
+        let rights = self.tokens.rights(route, may.secret());
         let rights = match question.shape {
             Shape::Other => rights.await?,
             _ if self.look(Answers::is_down) => None,
@@ -175,7 +174,7 @@ impl ClientAnswers {
     }
 }
 
-fn question_of(cluster: &Cluster, read: &Read<'_>, discovery: Option<&dyn Discovery>) -> Result<Question, Error> {
+fn question_of(route: &Route, read: &Read<'_>, discovery: Option<&dyn Discovery>) -> Result<Question, Error> {
     let hash = |args: &[u8]| digest(&[read.query.spec().name.as_bytes(), args]);
     let args = Bytes::from(read.query.encode().map_err(Error::other)?);
     let query = hash(&args);
@@ -188,8 +187,8 @@ fn question_of(cluster: &Cluster, read: &Read<'_>, discovery: Option<&dyn Discov
         None => digest(&[&query, &token, b"other"]),
     };
 
-    let sharing = if args.len() > ARGS_BYTES_MAX { Sharing::None } else { ClientAnswers::sharing(cluster, read) };
-    let Cluster { caller, is_prompt, .. } = *cluster;
+    let sharing = if args.len() > ARGS_BYTES_MAX { Sharing::None } else { ClientAnswers::sharing(route, read) };
+    let Route { caller, is_prompt, .. } = *route;
     let context = Box::new(Context { query: read.query.boxed(), args, may: Arc::clone(read.may), caller, is_prompt });
     Ok(Question { query, token, key, shape: discovery.map_or(Shape::Other, Discovery::shape), sharing, context })
 }

@@ -25,7 +25,7 @@ use crate::rpc::limits::{Exceeded, RequestLimits};
 use crate::rpc::reuse::SPEC;
 use crate::rpc::versions::{Advertised, Version};
 use crate::serve::{Dispatcher, Methods};
-use crate::tests::{config, start};
+use crate::tests::{config, start_with_features};
 use crate::tokens::lookup::TokenCache;
 use crate::{Cluster, Error, LocalServer, Servers};
 
@@ -84,9 +84,9 @@ impl Pair {
 
     /// The server's gossip tag and its methods may disagree.
     async fn of(offers_reuse: bool, has_method: bool) -> Self {
-        let server = start(config());
-        let dispatcher =
-            Dispatcher { server: server.clone(), methods: Methods::new(Vec::new()), grpc: Default::default() };
+        let features = start_with_features(config());
+        let server = features.server.clone();
+        let dispatcher = Dispatcher { features, methods: Methods::new(Vec::new()), grpc: Default::default() };
         let recorded = Recorded { dispatcher, calls: Arc::default(), gate: Arc::new(Semaphore::new(1)), has_method };
         let (listener, stop) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), CancellationToken::new());
         let address = listener.local_addr().unwrap();

@@ -12,7 +12,7 @@ use state::Level;
 use wire::time::GoTime;
 
 use crate::route::endpoint::Endpoint;
-use crate::{Error, MethodSpec};
+use crate::{Error, LocalServer, MethodSpec};
 
 /// The last contact of a server that was never contacted; the reference counts any negative value as unhealthy.
 const NEVER: i64 = -1;
@@ -25,9 +25,10 @@ pub struct AutopilotState {}
 
 impl Endpoint for AutopilotState {
     const SPEC: MethodSpec = MethodSpec::read("Operator.AutopilotState", Level::FIRST).since_consul([1, 9, 0]).exempt();
+    type Part = LocalServer;
     type Answer = State;
 
-    async fn run(self, server: &crate::LocalServer, may: &Arc<dyn Authorizer>) -> Result<State, Error> {
+    async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<State, Error> {
         may.require(Need::read(Resource::Operator)).map_err(state::Error::from)?;
         Ok(server.servers_report().await?.into())
     }
@@ -39,9 +40,10 @@ pub struct ServerHealth {}
 
 impl Endpoint for ServerHealth {
     const SPEC: MethodSpec = MethodSpec::read("Operator.ServerHealth", Level::FIRST).exempt();
+    type Part = LocalServer;
     type Answer = HealthReply;
 
-    async fn run(self, server: &crate::LocalServer, may: &Arc<dyn Authorizer>) -> Result<HealthReply, Error> {
+    async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<HealthReply, Error> {
         may.require(Need::read(Resource::Operator)).map_err(state::Error::from)?;
         Ok(server.servers_report().await?.into())
     }

@@ -42,30 +42,32 @@ pub struct BackupStatus {
     pub overdue: bool,
 }
 
-pub(crate) struct Backups {
+pub struct Backups {
+    server: LocalServer,
     interval: Duration,
     jobs: Vec<Job>,
 }
 
 impl Backups {
-    pub(crate) fn new(BackupSettings { interval, targets }: BackupSettings) -> Self {
-        Backups { interval, jobs: targets.into_iter().map(|target| Job::new(target, interval)).collect() }
+    pub(crate) fn new(server: LocalServer, BackupSettings { interval, targets }: BackupSettings) -> Self {
+        Backups { server, interval, jobs: targets.into_iter().map(|target| Job::new(target, interval)).collect() }
     }
 }
 
-impl Source for LocalServer {
+impl Source for Backups {
     async fn origin(&self) -> Result<Origin, String> {
-        let view = self.position().borrow().clone();
+        let view = self.server.position().borrow().clone();
         if view.identity.is_outgrown {
             // Its backups would pass for those of the other history, and displace them.
             return Err("more servers serve another history of this cluster: see `curule doctor`".to_owned());
         }
         let servers = view.configuration.peers.keys().copied();
-        Ok(Origin::new(view.configuration.cluster, servers, self.state().applied().0))
+        Ok(Origin::new(view.configuration.cluster, servers, self.server.state().applied().0))
     }
 
     async fn archive(&self) -> Result<Pieces, String> {
-        self.save_snapshot(ReadMode::Consistent)
+        self.server
+            .save_snapshot(ReadMode::Consistent)
             .await
             .map(archive_pieces::of_archive)
             .map_err(|error| error.to_string())
@@ -102,28 +104,28 @@ fn facts(job: &Job, interval: Duration, status: &Status) -> doctor::facts::Backu
     }
 }
 
-impl LocalServer {
+impl Backups {
     /// Makes backups until it is stopped.
-    pub(crate) async fn take_backups(self) {
-        let jobs = self.parts.backups.jobs.iter().map(|job| job.run(&self, |event| report(&job.target, event)));
+    pub(crate) async fn take_backups(self: Arc<Self>) {
+        let jobs = self.jobs.iter().map(|job| job.run(&*self, |event| report(&job.target, event)));
         futures_util::future::join_all(jobs).await;
     }
 
     /// Whether this server makes backups when it leads.
     #[must_use]
     pub fn has_backups(&self) -> bool {
-        !self.parts.backups.jobs.is_empty()
+        !self.jobs.is_empty()
     }
 
     pub(crate) fn backup_facts(&self) -> Vec<doctor::facts::Backup> {
-        let Backups { interval, jobs } = &self.parts.backups;
+        let Backups { interval, jobs, .. } = self;
         jobs.iter().map(|job| facts(job, *interval, &job.status())).collect()
     }
 
     /// Sets the gauges on the leader. If it knows no backup, the age is the time since this server started.
     pub fn report_backups(&self) {
-        let Backups { interval, jobs } = &self.parts.backups;
-        for job in jobs.iter().filter(|_| self.is_leader()) {
+        let Backups { interval, jobs, .. } = self;
+        for job in jobs.iter().filter(|_| self.server.is_leader()) {
             gauge!("curule.backup.age", "target" => job.target.to_string()).set(job.status().age.as_secs_f64());
             gauge!("curule.backup.interval", "target" => job.target.to_string()).set(interval.as_secs_f64());
         }
@@ -137,11 +139,13 @@ pub struct BackupList {}
 impl Endpoint for BackupList {
     const SPEC: MethodSpec =
         MethodSpec::read("Operator.Backups", Level::HISTORY).only_in_curule("the status of backups").exempt();
+    type Part = Arc<Backups>;
     type Answer = Vec<BackupStatus>;
 
-    async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Vec<BackupStatus>, Error> {
+    async fn run(self, backups: &Arc<Backups>, may: &Arc<dyn Authorizer>) -> Result<Vec<BackupStatus>, Error> {
+        let server = &backups.server;
         may.require(Need::read(Resource::Operator)).map_err(state::Error::from)?;
-        let Backups { interval, jobs } = &server.parts.backups;
+        let Backups { interval, jobs, .. } = &**backups;
         let all = jobs.iter().map(|job| (job, job.status())).map(|(job, status)| BackupStatus {
             target: job.target.to_string(),
             server: server.config().node_name.clone(),

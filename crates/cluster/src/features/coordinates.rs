@@ -35,31 +35,32 @@ impl Default for CoordinateBatches {
 }
 
 /// Collects coordinates.
-#[derive(Clone)]
-pub(crate) struct Coordinates {
+pub struct Coordinates {
+    server: LocalServer,
     batches: CoordinateBatches,
     /// By node and segment. A mutex, since updates are rare and short.
     waiting: Arc<Mutex<BTreeMap<(String, String), Coordinate>>>,
 }
 
 impl Coordinates {
-    /// Starts the writer task, which ends when the last handle is dropped.
-    pub(crate) fn new(server: Server, batches: CoordinateBatches) -> Self {
+    /// Starts the writer task, which ends when this is dropped.
+    pub(crate) fn new(server: LocalServer, batches: CoordinateBatches) -> Self {
         let waiting: Arc<Mutex<BTreeMap<(String, String), Coordinate>>> = Arc::default();
         let weak = Arc::downgrade(&waiting);
+        let writer = Server::clone(&server);
         tokio::spawn(async move {
             loop {
                 tokio::time::sleep(batches.period).await;
                 let Some(waiting) = weak.upgrade() else { return };
                 let taken: Vec<Coordinate> = std::mem::take(&mut *waiting.lock()).into_values().collect();
                 for batch in taken.chunks(batches.size.max(1)).take(batches.count) {
-                    if let Err(error) = server.write(Command::CoordinateBatchUpdate(batch.to_vec()), &AllowAll).await {
-                        tracing::warn!(%error, "coordinates could not be written");
+                    if let Err(error) = writer.write(Command::CoordinateBatchUpdate(batch.to_vec()), &AllowAll).await {
+                        tracing::warn!(target: "agent.server.coordinate", %error, "coordinates could not be written");
                     }
                 }
             }
         });
-        Coordinates { batches, waiting }
+        Coordinates { server, batches, waiting }
     }
 
     /// Queues a coordinate, or refuses an invalid one.
@@ -83,10 +84,12 @@ impl Coordinates {
 /// Queues a coordinate for the leader's next batch.
 impl Endpoint for Coordinate {
     const SPEC: MethodSpec = MethodSpec::write("Coordinate.Update", Level::FIRST);
+    type Part = Arc<Coordinates>;
     type Answer = Empty;
 
-    async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Empty, Error> {
+    async fn run(self, coordinates: &Arc<Coordinates>, may: &Arc<dyn Authorizer>) -> Result<Empty, Error> {
+        let server = &coordinates.server;
         self.authorize(&server.state(), &**may)?;
-        server.parts.coordinates.update(self).map(|()| Empty {})
+        coordinates.update(self).map(|()| Empty {})
     }
 }

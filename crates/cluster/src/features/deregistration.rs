@@ -57,16 +57,17 @@ pub struct Announcement {
 }
 
 /// The leader's open orders.
-pub(crate) struct Orders {
+pub struct Orders {
+    server: LocalServer,
     by_ticket: Mutex<BTreeMap<String, Order>>,
     announce: mpsc::Sender<Announcement>,
     announcements: tokio::sync::Mutex<mpsc::Receiver<Announcement>>,
 }
 
-impl Default for Orders {
-    fn default() -> Self {
+impl Orders {
+    pub(crate) fn new(server: LocalServer) -> Self {
         let (announce, announcements) = mpsc::channel(ORDERS_MAX);
-        Orders { by_ticket: Mutex::default(), announce, announcements: announcements.into() }
+        Orders { server, by_ticket: Mutex::default(), announce, announcements: announcements.into() }
     }
 }
 
@@ -100,10 +101,10 @@ impl Orders {
     }
 }
 
-impl LocalServer {
+impl Orders {
     /// Waits for the next ticket that has to be gossiped.
     pub async fn next_announcement(&self) -> Option<Announcement> {
-        self.parts.orders.announcements.lock().await.recv().await
+        self.announcements.lock().await.recv().await
     }
 }
 
@@ -143,13 +144,15 @@ impl Endpoint for DeregisterAnywhere {
     const SPEC: MethodSpec = MethodSpec::write("Catalog.AnywhereDeregister", Level::HISTORY)
         .only_in_curule("deregistration through any agent")
         .timed("curule.catalog.deregister_anywhere");
+    type Part = Arc<Orders>;
     type Answer = bool;
 
     fn object(&self) -> Option<Object> {
         Some(Object::delete("service", format!("{}/{}", either(&self.node, "*"), self.service_id)))
     }
 
-    async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<bool, Error> {
+    async fn run(self, orders: &Arc<Orders>, may: &Arc<dyn Authorizer>) -> Result<bool, Error> {
+        let server = &orders.server;
         let state = server.state();
         let (node, service) = self.find(&state, &**may)?;
         let service_id = service.id.clone();
@@ -166,7 +169,7 @@ impl Endpoint for DeregisterAnywhere {
         }
 
         let (service_name, destination) = (service.service.clone(), service.proxy.destination_service_name.clone());
-        let open = server.parts.orders.open(Order { node: node.clone(), service_id, service_name, destination })?;
+        let open = orders.open(Order { node: node.clone(), service_id, service_name, destination })?;
         let is_gone = |state: &State, seen: &mut ReadSet| {
             seen.note(Topic::Node(node.as_str().into()));
             state
@@ -175,12 +178,12 @@ impl Endpoint for DeregisterAnywhere {
                 .then_some(())
         };
         for _ in 0..ANNOUNCEMENTS {
-            server.parts.orders.announce(&node, &open.ticket).await?;
+            orders.announce(&node, &open.ticket).await?;
             if timeout(ANNOUNCEMENT_WAIT, server.until(is_gone)).await.is_ok() {
                 return Ok(true);
             }
         }
-        let is_taken = !server.parts.orders.by_ticket.lock().contains_key(&open.ticket);
+        let is_taken = !orders.by_ticket.lock().contains_key(&open.ticket);
         Err(Error::other(if is_taken {
             "the service's agent has the request, but the service is still in the catalog; see that agent's log"
         } else {
@@ -199,9 +202,10 @@ pub struct TakeOrder {
 impl Endpoint for TakeOrder {
     const SPEC: MethodSpec =
         MethodSpec::write("Catalog.OrderedDeregister", Level::HISTORY).sent_to_older_servers().without_token();
+    type Part = Arc<Orders>;
     type Answer = Option<Order>;
 
-    async fn run(self, server: &LocalServer, _may: &Arc<dyn Authorizer>) -> Result<Option<Order>, Error> {
-        Ok(server.parts.orders.by_ticket.lock().remove(&self.ticket))
+    async fn run(self, orders: &Arc<Orders>, _may: &Arc<dyn Authorizer>) -> Result<Option<Order>, Error> {
+        Ok(orders.by_ticket.lock().remove(&self.ticket))
     }
 }

@@ -15,9 +15,9 @@ use replica::digest::{self, Digest};
 use serde::{Deserialize, Serialize};
 use state::Level;
 
-use crate::route::call::Remote;
 use crate::route::endpoint::Endpoint;
 use crate::route::handle::anonymous;
+use crate::rpc::Remote;
 use crate::{Error, LocalServer, MethodSpec};
 
 /// The shortest time between two comparisons.
@@ -42,6 +42,7 @@ impl Endpoint for StateDigest {
         .on_any_server()
         .without_token()
         .never_relayed();
+    type Part = LocalServer;
     type Answer = Option<Digest>;
 
     async fn run(self, server: &LocalServer, _may: &Arc<dyn Authorizer>) -> Result<Option<Digest>, Error> {
@@ -60,36 +61,34 @@ struct Round {
     is_reusable: bool,
 }
 
-impl LocalServer {
-    /// Runs until it is stopped.
-    pub(crate) async fn compare_states(self) {
-        let mut last = Round::default();
-        loop {
-            tokio::time::sleep(INTERVAL.max(last.hashing_took * PAUSE_FACTOR)).await;
-            if !self.has_peers() {
-                self.report_comparison(BTreeMap::new());
-            } else if let Ok(checkpoint) = self.checkpoint(last.is_reusable).await {
-                last = self.compare_at(checkpoint).await;
-            }
+/// Runs until it is stopped.
+pub(crate) async fn compare_states(server: LocalServer) {
+    let mut last = Round::default();
+    loop {
+        tokio::time::sleep(INTERVAL.max(last.hashing_took * PAUSE_FACTOR)).await;
+        if !server.has_peers() {
+            server.report_comparison(BTreeMap::new());
+        } else if let Ok(checkpoint) = server.checkpoint(last.is_reusable).await {
+            last = compare_at(&server, checkpoint).await;
         }
     }
+}
 
-    async fn compare_at(&self, checkpoint: u64) -> Round {
-        let view = self.position().borrow().clone();
-        let others: Vec<&Peer> = view.configuration.peers.values().filter(|peer| peer.id != self.node_id()).collect();
-        let asking = join_all(others.iter().map(|peer| self.digest_of(peer, checkpoint)));
-        let (own, answers) = tokio::join!(self.digest_at(checkpoint), asking);
-        let Some((own, hashing_took)) = own else { return Round::default() };
-        let is_reusable = !answers.contains(&Ok(None));
-        let mut digests = BTreeMap::from([(self.node_id().to_owned(), own)]);
-        digests.extend(others.iter().zip(answers).filter_map(|(peer, answer)| Some((peer.id.clone(), answer.ok()??))));
-        self.report_comparison(digest::compare(&digests, self.node_id()));
-        Round { hashing_took, is_reusable }
-    }
+async fn compare_at(server: &LocalServer, checkpoint: u64) -> Round {
+    let view = server.position().borrow().clone();
+    let others: Vec<&Peer> = view.configuration.peers.values().filter(|peer| peer.id != server.node_id()).collect();
+    let asking = join_all(others.iter().map(|peer| digest_of(server, peer, checkpoint)));
+    let (own, answers) = tokio::join!(server.digest_at(checkpoint), asking);
+    let Some((own, hashing_took)) = own else { return Round::default() };
+    let is_reusable = !answers.contains(&Ok(None));
+    let mut digests = BTreeMap::from([(server.node_id().to_owned(), own)]);
+    digests.extend(others.iter().zip(answers).filter_map(|(peer, answer)| Some((peer.id.clone(), answer.ok()??))));
+    server.report_comparison(digest::compare(&digests, server.node_id()));
+    Round { hashing_took, is_reusable }
+}
 
-    async fn digest_of(&self, peer: &Peer, checkpoint: u64) -> Result<Option<Digest>, Error> {
-        let address = self.address_of(peer).parse().map_err(|_| Error::Unreachable(peer.address.clone()))?;
-        let remote = Remote { client: self.parts.client.clone(), address, may: anonymous() };
-        remote.ask(&StateDigest::SPEC, &StateDigest { checkpoint, server: peer.id.clone() }).await
-    }
+async fn digest_of(server: &LocalServer, peer: &Peer, checkpoint: u64) -> Result<Option<Digest>, Error> {
+    let address = server.address_of(peer).parse().map_err(|_| Error::Unreachable(peer.address.clone()))?;
+    let remote = Remote { client: server.client().clone(), address, may: anonymous() };
+    remote.ask(&StateDigest::SPEC, &StateDigest { checkpoint, server: peer.id.clone() }).await
 }

@@ -36,6 +36,7 @@ pub struct FeatureGateChange {
 
 impl Endpoint for FeatureGateSet {
     const SPEC: MethodSpec = MethodSpec::write("Operator.FeatureGateSet", Level::MESH).since_consul([2, 1, 0]).exempt();
+    type Part = LocalServer;
     type Answer = FeatureGateChange;
 
     fn object(&self) -> Option<Object> {

@@ -13,6 +13,7 @@ use crate::{Error, LocalServer, MethodSpec};
 impl Endpoint for HistoryRequest {
     const SPEC: MethodSpec =
         MethodSpec::write("KVS.HistoryApply", Level::HISTORY).only_in_curule("the history of keys").naming_key();
+    type Part = LocalServer;
     /// Only a rollback names keys.
     type Answer = RolledBack;
 

@@ -24,6 +24,7 @@ impl Endpoint for IntentionApply {
             ),
         ])
         .timed("consul.intention.apply");
+    type Part = LocalServer;
     /// The id of the intention, if it has one.
     type Answer = String;
 

@@ -27,6 +27,7 @@ pub struct RaftRead {}
 
 impl Endpoint for RaftRead {
     const SPEC: MethodSpec = MethodSpec::read("Operator.RaftGetConfiguration", Level::FIRST).exempt();
+    type Part = LocalServer;
     type Answer = RaftConfiguration;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<RaftConfiguration, Error> {
@@ -51,6 +52,7 @@ pub struct RaftRemove {
 
 impl Endpoint for RaftRemove {
     const SPEC: MethodSpec = MethodSpec::write("Operator.RaftRemovePeerByID", Level::FIRST).exempt();
+    type Part = LocalServer;
     type Answer = Empty;
 
     fn object(&self) -> Option<Object> {
@@ -87,8 +89,8 @@ pub struct Transferred {
 }
 
 impl Endpoint for TransferLeader {
-    const SPEC: MethodSpec =
-        MethodSpec::write("Operator.TransferLeader", Level::FIRST).since_consul([1, 15, 0]).exempt();
+    const SPEC: MethodSpec = crate::rpc::TRANSFER_LEADER;
+    type Part = LocalServer;
     type Answer = Transferred;
 
     fn object(&self) -> Option<Object> {

@@ -15,6 +15,7 @@ impl Endpoint for AssignManualIps {
     const SPEC: MethodSpec = MethodSpec::write("Internal.AssignManualServiceVIPs", Level::MESH)
         .since_consul([1, 16, 0])
         .counted_as(RateClass::Read);
+    type Part = LocalServer;
     type Answer = ManualIpsAssigned;
 
     fn object(&self) -> Option<Object> {

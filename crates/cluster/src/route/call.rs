@@ -4,7 +4,7 @@
 //! Invariants: a server executes a request only with permissions that it has resolved itself. An attempt at another
 //! server ends when the router considers that server lost.
 //!
-//! Not here: the decisions (`route.rs`), and the feature level, which `Server::write` checks for every command.
+//! Not here: the decisions (`router.rs`), and the feature level, which `Server::write` checks for every command.
 
 use std::future::ready;
 use std::net::SocketAddr;
@@ -12,7 +12,6 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use acl::Authorizer;
-use answers::Input;
 use futures_util::FutureExt as _;
 use futures_util::future::{Either, OptionFuture};
 use metrics::counter;
@@ -23,14 +22,13 @@ use tokio::time::{Instant, sleep};
 use super::handle::{Caller, Role};
 use super::router::{Patience, Plan, Router, Step, Target, View, blames_server};
 use super::servers::Vetting;
-use crate::client::token_digest;
-use crate::rpc::RpcClient;
-use crate::{Cluster, Error, LocalServer, MethodSpec, Servers};
+use crate::rpc::{Remote, RpcClient};
+use crate::{Error, LocalServer, MethodSpec, Route, Servers};
 
 /// Counts this agent's requests to servers, including the server in this process.
 pub(crate) static REQUESTS: LazyLock<metrics::Counter> = LazyLock::new(|| counter!("consul.client.rpc"));
 
-/// How late the answer to a [quiet](Cluster::quiet) blocking query may be before another server is asked.
+/// How late the answer to a [quiet](Route::quiet) blocking query may be before another server is asked.
 const OVERDUE: Duration = Duration::from_secs(3);
 
 /// A request, as far as its route is concerned.
@@ -56,13 +54,6 @@ pub(crate) enum Attempt<'a> {
     There(Box<Remote>),
 }
 
-/// Another server, and the token to send to it.
-pub(crate) struct Remote {
-    pub client: RpcClient,
-    pub address: SocketAddr,
-    pub may: Arc<dyn Authorizer>,
-}
-
 impl Attempt<'_> {
     /// For methods that an agent sends only if it cannot answer them itself.
     pub(crate) fn remote(self) -> Result<Box<Remote>, Error> {
@@ -80,7 +71,7 @@ enum Path<'a> {
     Datacenter(Arc<crate::route::servers::Datacenter>),
 }
 
-impl Cluster {
+impl Route {
     /// Counts a request against the rate limits that apply to its caller, or refuses it. A stream calls this once.
     pub fn admit(&self, spec: &'static MethodSpec) -> Result<(), Error> {
         match self.caller {
@@ -111,7 +102,7 @@ impl Cluster {
         }
     }
 
-    /// Like `call`, for a request that [`Cluster::admit`] has counted.
+    /// Like `call`, for a request that [`Route::admit`] has counted.
     pub(crate) async fn call_admitted<'a, T, F>(
         &'a self,
         request: Request<'_>,
@@ -163,19 +154,9 @@ impl Cluster {
         }
     }
 
-    /// Tells a client agent's answers what a request has shown. A write that has failed may still have been executed.
     fn note_end(&self, request: Request<'_>, error: Option<&Error>) {
-        let Some(answers) = self.offline_answers() else { return };
-        if request.spec.may_change_discovery() {
-            answers.handle(Input::Wrote);
-        }
-
-        match error {
-            None if request.spec.needs_leader(request.mode) => answers.handle(Input::ReachedLeader),
-            Some(error) if error.is_unknown_token() => {
-                answers.handle(Input::UnknownToken(token_digest(request.may.secret())))
-            }
-            _ => {}
+        if let Role::Client { listener: Some(listener), .. } = &self.role {
+            listener(request, error);
         }
     }
 
@@ -225,8 +206,8 @@ impl Path<'_> {
     }
 
     /// The client for an attempt at this server, and what that attempt must wait for.
-    fn client(&self, cluster: &Cluster, address: SocketAddr) -> (RpcClient, Option<Vetting>) {
-        let mut client = cluster.client.clone();
+    fn client(&self, route: &Route, address: SocketAddr) -> (RpcClient, Option<Vetting>) {
+        let mut client = route.client.clone();
         let vetting = match self {
             Path::Datacenter(datacenter) => return (datacenter.client.clone(), None),
             Path::Client(servers) => servers.vetter().guard(&mut client, address, || servers.addresses(|_| true)),
@@ -243,7 +224,7 @@ impl Path<'_> {
         &self,
         router: &Router,
         address: SocketAddr,
-        cluster: &Cluster,
+        route: &Route,
         vetting: Option<Vetting>,
         attempt: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
@@ -258,13 +239,13 @@ impl Path<'_> {
             }
             attempt.await
         };
-        let watched = own.filter(|_| cluster.is_urgent);
-        let silence = watched.map(|servers| servers.until_silent(&cluster.client, address).boxed());
+        let watched = own.filter(|_| route.is_urgent);
+        let silence = watched.map(|servers| servers.until_silent(&route.client, address).boxed());
 
         let result = tokio::select! {
             biased;
             result = vetted => result,
-            () = self.lost(router, address, cluster.is_quiet) => Err(Error::abandoned()),
+            () = self.lost(router, address, route.is_quiet) => Err(Error::abandoned()),
             Some(()) = OptionFuture::from(silence) => Err(Error::abandoned()),
         };
         match (self, result.as_ref().err().filter(|error| blames_server(error))) {

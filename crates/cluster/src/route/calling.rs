@@ -17,7 +17,7 @@ use super::call::{Attempt, Request};
 use super::endpoint::Endpoint;
 use super::handle::anonymous;
 use crate::rpc::{audit, unfit};
-use crate::{Cluster, Error, LocalServer, MethodSpec};
+use crate::{Error, LocalServer, MethodSpec, Route};
 
 /// An endpoint's answer, from the server in this process or from another.
 enum Answer {
@@ -36,9 +36,12 @@ trait AnyEndpoint: Sync {
     ) -> BoxFuture<'a, Result<Answer, Error>>;
 }
 
-impl<E: Endpoint> AnyEndpoint for E {
+/// A request, and the part that would execute it in this process.
+struct Bound<'a, E: Endpoint>(&'a E, Option<&'a E::Part>);
+
+impl<E: Endpoint> AnyEndpoint for Bound<'_, E> {
     fn encode(&self) -> Result<Vec<u8>, msgpack::Error> {
-        msgpack::to_vec(self)
+        msgpack::to_vec(self.0)
     }
 
     fn run_at<'a>(
@@ -46,15 +49,30 @@ impl<E: Endpoint> AnyEndpoint for E {
         server: &'a LocalServer,
         may: &'a Arc<dyn Authorizer>,
     ) -> BoxFuture<'a, Result<Answer, Error>> {
-        Box::pin(async move { Ok(Answer::Value(Box::new(server.run(self.clone(), may).await?))) })
+        let part = self.1.expect("a server has all its parts");
+        Box::pin(async move { Ok(Answer::Value(Box::new(server.run(self.0.clone(), part, may).await?))) })
     }
 }
 
-impl Cluster {
-    /// Runs an endpoint on a server that can handle it.
-    pub async fn run<E: Endpoint>(&self, request: &E, may: &Arc<dyn Authorizer>) -> Result<E::Answer, Error> {
+impl Route {
+    /// Like `run_with`, for an endpoint that needs no feature.
+    pub(crate) async fn run<E: Endpoint<Part = LocalServer>>(
+        &self,
+        request: &E,
+        may: &Arc<dyn Authorizer>,
+    ) -> Result<E::Answer, Error> {
+        self.run_with(self.own_server(), request, may).await
+    }
+
+    /// Runs an endpoint on a server that can handle it. Only a client agent has no `part`.
+    pub(crate) async fn run_with<E: Endpoint>(
+        &self,
+        part: Option<&E::Part>,
+        request: &E,
+        may: &Arc<dyn Authorizer>,
+    ) -> Result<E::Answer, Error> {
         audit::report(|| request.object());
-        let answer = match self.run_any(&E::SPEC, request, may).await? {
+        let answer = match self.run_any(&E::SPEC, &Bound(request, part), may).await? {
             Answer::Value(answer) => *answer.downcast().expect("an endpoint returns its own type of answer"),
             Answer::Encoded(body) => decode(&body)?,
         };

@@ -6,15 +6,16 @@ use acl::{AllowAll, Authorizer, Secret};
 use server::ReadMode;
 use tokio::time::timeout;
 
+use super::handle::Caller;
 use super::index::LeaderIndex;
-use crate::{Cluster, Error, LocalServer};
+use crate::{Error, LocalServer};
 
 impl LocalServer {
     /// Waits until this server has applied every write that was acknowledged before this call.
     pub async fn catch_up_with_leader(&self, mode: ReadMode) -> Result<(), Error> {
-        let (cluster, anonymous): (_, Arc<dyn Authorizer>) = (Cluster::local(self), Arc::new(AllowAll));
-        let index = cluster.run(&LeaderIndex { require_consistent: mode == ReadMode::Consistent }, &anonymous).await?;
-        let applied = timeout(cluster.hold(), self.await_state(|| self.state().applied() >= index));
+        let (route, anonymous): (_, Arc<dyn Authorizer>) = (self.route_for(Caller::Agent), Arc::new(AllowAll));
+        let index = route.run(&LeaderIndex { require_consistent: mode == ReadMode::Consistent }, &anonymous).await?;
+        let applied = timeout(route.hold(), self.await_state(|| self.state().applied() >= index));
         applied.await.map_err(|_| state::Error::failed("this server has not caught up with the leader").into())
     }
 
@@ -24,7 +25,7 @@ impl LocalServer {
 
         match self.resolve(token).await {
             Err(Error::Refused(_)) if is_copying => {
-                let _ = timeout(Cluster::local(self).hold(), self.await_state(|| self.has_caught_up())).await;
+                let _ = timeout(self.route_for(Caller::Agent).hold(), self.await_state(|| self.has_caught_up())).await;
                 self.resolve(token).await
             }
             resolved => resolved,

@@ -15,6 +15,8 @@ use crate::{Error, LocalServer, MethodSpec};
 /// the token.
 pub trait Endpoint: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
     const SPEC: MethodSpec;
+    /// What the request needs on the server: the state of one feature, or only the [`LocalServer`].
+    type Part: Sync;
     type Answer: Serialize + DeserializeOwned + Send + 'static;
 
     /// Whether a secondary datacenter must forward the request to the primary.
@@ -35,7 +37,7 @@ pub trait Endpoint: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
     /// Executes the request on this server.
     fn run(
         self,
-        server: &LocalServer,
+        part: &Self::Part,
         may: &Arc<dyn Authorizer>,
     ) -> impl Future<Output = Result<Self::Answer, Error>> + Send;
 }

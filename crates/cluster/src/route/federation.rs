@@ -1,29 +1,20 @@
-//! Federation: how this server reaches other datacenters, which one owns ACLs and config entries, and how a secondary
-//! datacenter resolves tokens that it does not store.
+//! Federation: how this server reaches other datacenters, which one owns ACLs and config entries, and which
+//! tokens it must look up elsewhere.
 //!
-//! Not here: replication from the primary datacenter (`replication`).
+//! Not here: replication from the primary datacenter (`features/replication`).
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use acl::{Authorizer, Denied, ForwardedToken, Secret};
+use acl::{Authorizer, ForwardedToken, Secret};
 use arc_swap::ArcSwap;
 use futures_util::future::BoxFuture;
-use parking_lot::Mutex;
-use server::{QueryResult, ReadMode, ReadOptions, RemoteToken};
-use state::acl::{Policy, PolicyRead, TokenAnswer, TokenRead};
-use state::{Query, ReadSet};
+use net::gateways::Gateways;
+use server::{QueryResult, ReadOptions, RemoteToken};
 
-use super::call::{Attempt, Request};
 use super::handle::Caller;
 use super::servers::Datacenters;
-use crate::features::replication::Replicated;
-use crate::rpc::{Fields, Meta, RpcClient, RpcQuery, unfit};
-use crate::tokens::lookup::{self, Source, TokenCache};
-use crate::{Cluster, Error, LocalServer, MethodSpec, Owner};
-
-/// A server that has not heard from its leader for this long is cut off. A non-voter still names its leader then.
-const CUT_OFF: Duration = Duration::from_secs(5);
+use crate::rpc::{RpcClient, RpcQuery};
+use crate::{Error, LocalServer, MethodSpec, Owner, Route};
 
 /// How this datacenter relates to the primary one.
 #[derive(Default)]
@@ -35,8 +26,25 @@ pub struct FederationSettings {
     pub replicates_tokens: bool,
     /// Whether local objects that the primary datacenter lacks may be deleted (`acl.replace_on_join`).
     pub replaces_own: bool,
-    /// Cached lookups in the primary datacenter, for tokens that are not replicated.
-    pub lookups: TokenCache,
+}
+
+/// Resolves the tokens that this server does not store. Its calls take the route themselves, so the futures are boxed.
+pub(crate) trait Resolver: Send + Sync {
+    /// If the primary datacenter is unreachable, `acl.down_policy` applies. `None` for an unknown token.
+    fn at_primary<'a>(&'a self, server: &'a LocalServer, token: &'a Secret) -> BoxFuture<'a, Option<RemoteToken>>;
+
+    /// Whether `at_primary` needs no call for this token.
+    fn is_fresh(&self, token: &Secret) -> bool;
+
+    /// Resolves a token as a client agent of Consul does, while this server relays.
+    fn at_consul<'a>(
+        &'a self,
+        server: &'a LocalServer,
+        token: &'a Secret,
+    ) -> BoxFuture<'a, Result<Arc<dyn Authorizer>, Error>>;
+
+    /// The default policy and the down policy, as the configuration spells them.
+    fn policy_words(&self) -> (&'static str, &'static str);
 }
 
 pub(crate) struct Federation {
@@ -61,6 +69,17 @@ impl LocalServer {
     #[must_use]
     pub fn remote_primary(&self) -> Option<&str> {
         self.parts.federation.settings.primary.as_deref()
+    }
+
+    /// Set if other datacenters are reached through mesh gateways.
+    #[must_use]
+    pub fn gateways(&self) -> Option<&Arc<Gateways>> {
+        self.client().pool.gateways()
+    }
+
+    /// Whether local objects that the primary datacenter lacks may be deleted.
+    pub(crate) fn replaces_own(&self) -> bool {
+        self.parts.federation.settings.replaces_own
     }
 
     /// Whether local tokens can be created. Without token replication, tokens are resolved in the primary datacenter,
@@ -104,8 +123,8 @@ impl LocalServer {
     }
 
     /// A handle for this server's own requests to another datacenter.
-    pub(crate) fn in_datacenter(&self, datacenter: &str) -> Cluster {
-        self.cluster_for(Caller::Task).of_datacenter(datacenter)
+    pub(crate) fn in_datacenter(&self, datacenter: &str) -> Route {
+        self.route_for(Caller::Task).of_datacenter(datacenter)
     }
 
     /// Runs a query in another datacenter for replication. Fails with `refusal` if ACLs filtered the result, so that a
@@ -128,7 +147,7 @@ impl LocalServer {
     /// Resolves a token: in the primary datacenter if necessary, or at Consul while this server relays.
     pub async fn resolve(&self, token: &Secret) -> Result<Arc<dyn Authorizer>, Error> {
         if self.relays() {
-            return self.resolve_at_consul(token).await;
+            return self.resolver().at_consul(self, token).await;
         }
         self.fetch_token(token).await;
         Ok(self.authorizer(token.expose())?)
@@ -157,7 +176,7 @@ impl LocalServer {
             return;
         }
         if !self.has_token(token) {
-            self.set_remote_token(token, self.look_up(token).await);
+            self.set_remote_token(token, self.resolver().at_primary(self, token).await);
         }
         // Replication deletes a token from the state only. An earlier lookup must not keep it valid.
         if self.has_remote_tokens() && self.has_all_tokens() {
@@ -170,26 +189,11 @@ impl LocalServer {
         self.remote_primary().is_some()
             && self.acls_enabled()
             && !self.has_token(token)
-            && !self.parts.federation.settings.lookups.is_fresh(token)
-    }
-
-    /// Boxed, so that other requests do not keep room for it.
-    fn look_up<'a>(&'a self, token: &'a Secret) -> BoxFuture<'a, Option<RemoteToken>> {
-        Box::pin(async { self.parts.federation.settings.lookups.resolve(&Primary(self.clone()), token).await.ok() })
-    }
-
-    /// A token with its policies and roles, from the primary datacenter if it is not stored here.
-    pub(crate) async fn expanded_token(&self, token: &Secret) -> Result<TokenAnswer, Error> {
-        if self.remote_primary().is_some() && !self.has_token(token) {
-            return Box::pin(lookup::fetch_token(&Primary(self.clone()), token)).await;
-        }
-        let secret = if token.is_empty() { state::acl::ANONYMOUS_SECRET } else { token.expose() };
-        let query = TokenRead { token_id: secret.to_owned(), token_id_type: "secret".to_owned(), expanded: true };
-        Ok(query.run(&self.state(), &mut ReadSet::default())?.answer)
+            && !self.resolver().is_fresh(token)
     }
 
     /// Whether the token can be resolved locally. Once tokens have been replicated, a local miss is authoritative too.
-    fn has_token(&self, token: &Secret) -> bool {
+    pub(crate) fn has_token(&self, token: &Secret) -> bool {
         let state = self.state();
         let secret = if token.is_empty() { state::acl::ANONYMOUS_SECRET } else { token.expose() };
         state.acl_token_by_secret(secret).is_some() || self.has_all_tokens()
@@ -197,64 +201,5 @@ impl LocalServer {
 
     fn has_all_tokens(&self) -> bool {
         self.keeps_tokens() && !self.state().token_rows_are_empty()
-    }
-
-    pub(crate) fn replicated(&self) -> &Replicated {
-        &self.parts.replicated
-    }
-}
-
-/// Looks up tokens in the primary datacenter.
-#[derive(Clone)]
-struct Primary(LocalServer);
-
-impl Primary {
-    /// Prefers a server that has a leader. Another one may be cut off, and still have a deleted token. Its answer
-    /// counts only if there is no better one, so that tokens work while the primary holds an election.
-    async fn ask_connected(
-        &self,
-        primary: &str,
-        spec: &'static MethodSpec,
-        args: &Fields,
-        may: &Arc<dyn Authorizer>,
-    ) -> Result<Fields, Error> {
-        let (cluster, doubtful) = (self.0.in_datacenter(primary).prompt(), &Mutex::new(None));
-        let attempt = |attempt: Attempt<'_>| {
-            let remote = attempt.remote();
-            async move {
-                let fields: Fields = remote?.ask(spec, args).await?;
-                let meta = fields.read::<Meta>().map_err(|error| unfit(&error))?.facts(ReadMode::Stale);
-                if meta.known_leader && meta.last_contact < CUT_OFF {
-                    return Ok(fields);
-                }
-                *doubtful.lock() = Some(fields);
-                // This moves the server to the end of the list, and the call to the next one.
-                Err(Error::Unreachable("the server has no leader".to_owned()))
-            }
-        };
-        match cluster.call(Request::new(spec, may), attempt).await {
-            Err(error) if !matches!(error, Error::Refused(_)) => doubtful.lock().take().ok_or(error),
-            result => result,
-        }
-    }
-}
-
-impl Source for Primary {
-    fn datacenter(&self) -> &str {
-        // Policies can be scoped to datacenters, so resolve the token for the datacenter where it is used.
-        &self.0.config().datacenter
-    }
-
-    async fn call(&self, spec: &'static MethodSpec, args: &Fields, may: &Arc<dyn Authorizer>) -> Result<Fields, Error> {
-        let primary = self.0.remote_primary().ok_or(Error::NoPath)?;
-        let fields = self.ask_connected(primary, spec, args, may).await?;
-        // Older servers do not say where a token comes from.
-        Ok(fields.and(Fields::of("SourceDatacenter", primary).map_err(|error| unfit(&error))?))
-    }
-
-    fn withheld_policy(&self, id: &str) -> Result<Option<Arc<Policy>>, Error> {
-        let query = PolicyRead { policy_id: id.to_owned(), ..PolicyRead::default() };
-        let copy = query.run(&self.0.state(), &mut ReadSet::default())?.answer;
-        copy.map(Some).ok_or_else(|| Error::Refused(Denied::because("a policy is not replicated yet").into()))
     }
 }

@@ -20,6 +20,7 @@ pub struct LeaderIndex {
 
 impl Endpoint for LeaderIndex {
     const SPEC: MethodSpec = MethodSpec::read("Curule.LeaderIndex", Level::MESH);
+    type Part = LocalServer;
     type Answer = Index;
 
     async fn run(self, server: &LocalServer, _may: &Arc<dyn Authorizer>) -> Result<Index, Error> {
@@ -37,6 +38,7 @@ pub struct ChangeTimesOf {
 
 impl Endpoint for ChangeTimesOf {
     const SPEC: MethodSpec = MethodSpec::read("Curule.ChangeTimes", Level::MESH).on_any_server();
+    type Part = LocalServer;
     /// Seconds since 1970, in the order of the indexes; zero where the time is not known.
     type Answer = Vec<i64>;
 

@@ -1,4 +1,4 @@
-//! The server in this process, together with the parts that serve the cluster's methods.
+//! The server in this process, with what the route needs to reach it and other servers.
 //!
 //! Not here: the route to it (`call.rs`). These functions execute a request that has arrived.
 
@@ -10,67 +10,41 @@ use acl::Authorizer;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, TryFutureExt as _};
 use server::{CacheableResult, QueryResult, ReadOptions, Registration, Server};
+use state::Topic;
 use state::{Command, Outcome, ReadSet, State};
 
 use super::endpoint::Endpoint;
-use super::federation::{Federation, FederationSettings};
+use super::federation::{Federation, FederationSettings, Resolver};
+use super::relay;
 use super::router::{Leader, View};
 use super::servers::Vetter;
-use crate::Error;
-use crate::features::backups::{BackupSettings, Backups};
-use crate::features::ca::{Ca, CaSettings};
-use crate::features::coordinates::{CoordinateBatches, Coordinates};
-use crate::features::deregistration::Orders;
-use crate::features::external::External;
-use crate::features::migration::Migration;
-use crate::features::mirror::{Mirror, Mirrors};
-use crate::features::peering::{PeeringSettings, Peerings};
-use crate::features::{replication, streaming};
 use crate::rpc::audit::{self, Object};
-use crate::rpc::{self, AnyRpcQuery, RpcClient, RpcQuery, limits};
-use crate::tokens::auth_method;
-
-/// The settings of a server's part in the cluster.
-#[derive(Default)]
-pub struct Settings {
-    pub federation: FederationSettings,
-    /// Keys that are copied from other datacenters.
-    pub mirrors: Vec<Mirror>,
-    pub ca: CaSettings,
-    pub coordinates: CoordinateBatches,
-    pub peering: PeeringSettings,
-    pub backups: BackupSettings,
-}
+use crate::rpc::limits::{RequestLimiter, RequestLimits};
+use crate::rpc::{self, AnyRpcQuery, RpcClient, RpcQuery};
+use crate::{Error, MethodSpec};
 
 /// The server in this process. Clones are handles to the same one.
 #[derive(Clone)]
 pub struct LocalServer {
-    pub(crate) parts: Arc<Parts>,
+    pub(super) parts: Arc<Parts>,
 }
 
-pub(crate) struct Parts {
-    pub server: Server,
+/// Refuses a command before it is proposed.
+pub(crate) type WriteGuard = Box<dyn Fn(&Server, &Command) -> Result<(), Error> + Send + Sync>;
+
+pub(super) struct Parts {
+    server: Server,
     /// For calls to the other servers of this datacenter.
     pub client: RpcClient,
     pub vetter: Vetter,
     /// Whether this server has left the cluster and is about to stop.
     has_left: AtomicBool,
     pub times_all_calls: AtomicBool,
-    pub request_limiter: limits::RequestLimiter,
-    pub verifier: auth_method::Verifier,
-    pub feeds: streaming::Feeds,
+    request_limiter: RequestLimiter,
     pub federation: Federation,
-    /// The progress of replication from the primary datacenter.
-    pub replicated: replication::Replicated,
-    pub mirrors: Mirrors,
-    pub ca: Ca,
-    pub coordinates: Coordinates,
-    pub migration: Migration,
-    pub peerings: Peerings,
-    pub orders: Orders,
-    pub backups: Backups,
-    pub external: External,
-    pub unsynced: parking_lot::Mutex<crate::features::unsynced::Inquiry>,
+    pub relay: relay::Targets,
+    resolver: Box<dyn Resolver>,
+    guard: WriteGuard,
 }
 
 impl Deref for LocalServer {
@@ -82,30 +56,43 @@ impl Deref for LocalServer {
 }
 
 impl LocalServer {
-    #[must_use]
-    pub fn new(server: Server, client: RpcClient, settings: Settings) -> Self {
+    pub(crate) fn new(
+        server: Server,
+        client: RpcClient,
+        federation: FederationSettings,
+        resolver: Box<dyn Resolver>,
+        guard: WriteGuard,
+    ) -> Self {
         let parts = Parts {
             vetter: Vetter::default(),
             has_left: AtomicBool::new(false),
             times_all_calls: AtomicBool::new(false),
-            request_limiter: limits::RequestLimiter::default(),
-            verifier: auth_method::Verifier::default(),
-            feeds: streaming::Feeds::default(),
-            migration: Migration::new(server.config(), settings.federation.lookups.another()),
-            federation: Federation::new(settings.federation, client.clone()),
-            replicated: replication::Replicated::default(),
-            mirrors: Mirrors::new(settings.mirrors),
-            ca: Ca::new(settings.ca),
-            coordinates: Coordinates::new(server.clone(), settings.coordinates),
-            peerings: Peerings::new(settings.peering),
-            orders: Orders::default(),
-            external: External::default(),
-            unsynced: parking_lot::Mutex::default(),
-            backups: Backups::new(settings.backups),
+            request_limiter: RequestLimiter::default(),
+            federation: Federation::new(federation, client.clone()),
+            relay: relay::Targets::new(server.config()),
+            resolver,
+            guard,
             server,
             client,
         };
         LocalServer { parts: Arc::new(parts) }
+    }
+
+    pub(crate) fn client(&self) -> &RpcClient {
+        &self.parts.client
+    }
+
+    pub(crate) fn resolver(&self) -> &dyn Resolver {
+        &*self.parts.resolver
+    }
+
+    pub fn set_request_limits(&self, limits: RequestLimits) {
+        self.parts.request_limiter.configure(limits);
+    }
+
+    /// Counts a request against `limits.request_limits`, or refuses it.
+    pub(crate) fn admit(&self, spec: &MethodSpec) -> Result<(), Error> {
+        self.parts.request_limiter.admit(spec, || self.is_leader())
     }
 
     /// Notes that this server has left the cluster. Calls stop waiting for a leader here, so that their agents can repeat
@@ -127,8 +114,7 @@ impl LocalServer {
         View::Server { leads, leader, has_left: self.parts.has_left.load(Ordering::Relaxed) }
     }
 
-    /// Like [`Server::write`], but refuses to modify keys that are mirrored from another datacenter. During a
-    /// migration, it also refuses what Consul lacks.
+    /// Like [`Server::write`], but with the audit log, the timer and the [`WriteGuard`].
     pub(crate) fn write<'a>(
         &'a self,
         command: Command,
@@ -136,7 +122,7 @@ impl LocalServer {
     ) -> BoxFuture<'a, Result<Outcome, Error>> {
         audit::report(|| Object::of_command(&command));
         let timer = self.time_call(rpc::spec_of(&command), None);
-        let permitted = self.require_consul_support(&command).and_then(|()| Ok(self.parts.mirrors.refuse(&command)?));
+        let permitted = (self.parts.guard)(self, &command);
         let proposed = permitted.map(|()| self.parts.server.write(command, may));
         Box::pin(async move { Ok(proposed?.await.inspect(|_| timer.succeeded())?) })
     }
@@ -164,11 +150,16 @@ impl LocalServer {
     }
 
     /// Runs an endpoint, or forwards it to the primary datacenter if that owns the affected data.
-    pub(crate) async fn run<E: Endpoint>(&self, request: E, may: &Arc<dyn Authorizer>) -> Result<E::Answer, Error> {
+    pub(crate) async fn run<E: Endpoint>(
+        &self,
+        request: E,
+        part: &E::Part,
+        may: &Arc<dyn Authorizer>,
+    ) -> Result<E::Answer, Error> {
         audit::report(|| request.object());
         let Some(primary) = self.remote_primary().filter(|_| request.belongs_to_primary(self, &**may)) else {
             let timer = self.time_call(Some(&E::SPEC), None);
-            let answer = request.run(self, may).await?;
+            let answer = request.run(part, may).await?;
             timer.succeeded();
             audit::report(|| E::made(&answer));
             return Ok(answer);
@@ -192,8 +183,35 @@ impl LocalServer {
         }
     }
 
+    /// Runs a task, and starts it over after each restore. Its argument says whether there has been one.
+    pub(crate) async fn across_restores<F: Future<Output = ()>>(&self, task: impl Fn(bool) -> F) {
+        let (mut everything, mut was_restored) = (ReadSet::default(), false);
+        everything.note(Topic::Everything);
+        loop {
+            let restore = self.watch(&everything, &self.state());
+            tokio::select! {
+                biased;
+                () = restore.touched() => was_restored |= restore.signal().is_replaced(),
+                () = task(was_restored) => return,
+            }
+        }
+    }
+
+    /// Whether the service mesh is on, which is the default.
+    #[must_use]
+    pub fn connect_enabled(&self) -> bool {
+        self.require_connect().is_ok()
+    }
+
+    /// Fails if the service mesh is off.
+    pub fn require_connect(&self) -> Result<(), Error> {
+        Ok(self.state().require_mesh()?)
+    }
+
     /// Whether a read needs no rate limit, no timer and no other server.
     pub(crate) fn reads_plainly(&self) -> bool {
-        !self.limits_reads() && !self.parts.times_all_calls.load(Ordering::Relaxed) && self.remote_primary().is_none()
+        !self.parts.request_limiter.limits_reads()
+            && !self.parts.times_all_calls.load(Ordering::Relaxed)
+            && self.remote_primary().is_none()
     }
 }

@@ -5,6 +5,7 @@
 //! Invariants: rate limits and tokens are handled here, for HTTP, DNS, RPC and gRPC alike. A write that may have been
 //! executed is never sent again.
 
+mod arrival;
 pub(crate) mod call;
 mod calling;
 mod catch_up;
@@ -15,6 +16,7 @@ pub(crate) mod handle;
 pub mod index;
 pub(crate) mod local;
 pub(crate) mod read;
+mod relay;
 pub mod router;
 pub(crate) mod servers;
 pub(crate) mod timer;

@@ -52,7 +52,7 @@ pub(crate) fn of_archive(archive: Archive) -> Pieces {
 }
 
 /// The rest of a connection, of which `first` was read already.
-pub(super) fn of_connection(first: Vec<u8>, mut stream: BoxedStream) -> Pieces {
+pub(crate) fn of_connection(first: Vec<u8>, mut stream: BoxedStream) -> Pieces {
     let (sender, pieces) = mpsc::channel(PIECES_AHEAD);
     tokio::spawn(async move {
         let mut next = Ok(Bytes::from(first));

@@ -43,7 +43,7 @@ impl<'a> Rewindable<'a> {
 }
 
 /// The rest of a connection, of which `first` was read already.
-pub(super) fn of_connection(first: Vec<u8>, connection: &mut BoxedStream) -> Upload<'_> {
+pub(crate) fn of_connection(first: Vec<u8>, connection: &mut BoxedStream) -> Upload<'_> {
     stream::iter([Ok(Bytes::from(first))]).chain(ReaderStream::with_capacity(connection, PIECE_BYTES)).boxed()
 }
 

@@ -1,11 +1,12 @@
 //! The RPC client: encodes one attempt of a request, and sends it to one server.
 //!
-//! Not here: choosing the server and retrying (`call.rs`).
+//! Not here: choosing the server and retrying (`route`).
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use acl::Authorizer;
 use bytes::Bytes;
 use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
@@ -22,7 +23,6 @@ use super::envelope::{AnyRpcQuery, Options, pack_query};
 use super::limits::CallLimiter;
 use super::versions::ServerVersions;
 use super::{Fields, RENEW, commands};
-use crate::route::call::Remote;
 use crate::{Error, MethodSpec};
 
 /// Calls remote servers over a connection pool.
@@ -76,6 +76,13 @@ impl RpcClient {
         let args = commands::pack(command).map_err(Error::other)?;
         commands::spec_of(command).map_or(Ok(()), |spec| self.versions.require_support(server, spec, &args))
     }
+}
+
+/// Another server, and the token to send to it.
+pub(crate) struct Remote {
+    pub client: RpcClient,
+    pub address: SocketAddr,
+    pub may: Arc<dyn Authorizer>,
 }
 
 impl Remote {

@@ -11,9 +11,9 @@ use state::config_entry::{ConfigEntryGet, ConfigEntryList, ConfigEntryListAll, E
 use state::intention::Dialect;
 use wire::msgpack::{self, Decoder, Error, RawValue};
 
+use super::Recipient;
 use super::envelope::{Fields, RpcQuery};
 use super::versions::Version;
-use crate::serve::Call;
 
 type Packed = Result<Vec<u8>, Error>;
 
@@ -128,10 +128,10 @@ fn own_kind(packed: &RawValue) -> Result<String, Error> {
 
 /// The number of entries, each entry after its kind, then the metadata.
 impl RpcQuery for ConfigEntryListAll {
-    fn pack_for(&self, mut answer: Self::Answer, call: &Call) -> Result<Fields, Error> {
+    fn pack_for(&self, mut answer: Self::Answer, call: &Recipient<'_>) -> Result<Fields, Error> {
         // Consul 1.7 fails on a list with gateways. Its request looks like that of 1.8, which needs them.
         let federates_with =
-            |minor| call.server.federates_with(Version::new(1, minor, 0)..Version::new(1, minor + 1, 0));
+            |minor| call.versions.federates_with(Version::new(1, minor, 0)..Version::new(1, minor + 1, 0));
         if self.kinds.is_empty() && federates_with(7) && !federates_with(8) {
             answer.retain(|entry| !matches!(entry.kind(), "ingress-gateway" | "terminating-gateway"));
         }
@@ -190,7 +190,7 @@ mod tests {
     use super::fields_of;
     use crate::rpc::commands;
     use crate::rpc::envelope::{Options, pack_answer};
-    use crate::serve::tests::{meta, round_trip, unpack};
+    use crate::rpc::tests::{meta, round_trip, unpack};
 
     fn entries() -> Vec<Arc<Entry>> {
         let texts = [

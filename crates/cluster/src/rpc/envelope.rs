@@ -12,9 +12,8 @@ use state::catalog::WanAddress;
 use state::{Error, Index};
 use wire::msgpack::{self, RawValue};
 
-use super::Discovery;
 use super::query_specs::DeclaredQuery;
-use crate::serve::Call;
+use super::{Discovery, Recipient};
 use crate::{Cost, MethodSpec};
 
 /// The fields of a struct on the wire, by name.
@@ -104,7 +103,7 @@ pub trait RpcQuery: DeclaredQuery {
     }
 
     /// Like `pack`, in the form that this caller understands. Not for queries whose responses are shared.
-    fn pack_for(&self, answer: Self::Answer, _call: &Call) -> Result<Fields, msgpack::Error> {
+    fn pack_for(&self, answer: Self::Answer, _call: &Recipient<'_>) -> Result<Fields, msgpack::Error> {
         self.pack(answer)
     }
 
@@ -218,7 +217,7 @@ pub(crate) struct Origin {
 }
 
 impl Options {
-    pub(super) fn of(datacenter: &str, options: &ReadOptions, may: &dyn Authorizer) -> Self {
+    pub(crate) fn of(datacenter: &str, options: &ReadOptions, may: &dyn Authorizer) -> Self {
         Options {
             datacenter: datacenter.to_owned(),
             token: may.secret().cloned().unwrap_or_default(),

@@ -1,5 +1,6 @@
 //! The answers of queries about intentions, discovery chains, virtual IPs, peers and federation states on the wire.
 
+use state::ca::{CaRoots, Roots};
 use state::catalog::WanAddress;
 use state::discovery_chain::DiscoveryChainGet;
 use state::federation_state::{FederatedGateways, FederationStateGet, FederationStateList};
@@ -12,9 +13,9 @@ use state::virtual_ip::VirtualIpGet;
 use state::{Error, Query};
 use wire::msgpack;
 
+use super::Recipient;
 use super::envelope::{Fields, RpcQuery};
 use super::queries::{one_field, retain};
-use crate::serve::Call;
 
 one_field!(ImportedServices, "Services");
 one_field!(ExportsByPeer, "Services");
@@ -56,7 +57,7 @@ impl RpcQuery for IntentionList {
         Ok(Fields::of("Intentions", &answer)?.and(Fields::of("DataOrigin", "config")?))
     }
 
-    fn pack_for(&self, answer: Self::Answer, call: &Call) -> Result<Fields, msgpack::Error> {
+    fn pack_for(&self, answer: Self::Answer, call: &Recipient<'_>) -> Result<Fields, msgpack::Error> {
         let args = call.fields()?;
         // A new secondary datacenter of Consul enforces no intentions until the primary's table of 1.8 is empty.
         if args.get("Legacy")? {
@@ -81,7 +82,7 @@ impl RpcQuery for IntentionMatch {
         msgpack::to_vec(&self.clone().with_namespaces())
     }
 
-    fn pack_for(&self, answer: Self::Answer, call: &Call) -> Result<Fields, msgpack::Error> {
+    fn pack_for(&self, answer: Self::Answer, call: &Recipient<'_>) -> Result<Fields, msgpack::Error> {
         let args = call.fields()?;
         // Only Consul sends this field here.
         let dialect = if !args.has("IntentionID") {
@@ -147,5 +148,15 @@ impl RpcQuery for VirtualIpGet {
 
     fn open(&self, body: &[u8]) -> Result<Fields, msgpack::Error> {
         Fields::of("Address", &msgpack::from_slice::<String>(body)?)
+    }
+}
+
+impl RpcQuery for CaRoots {
+    fn pack(&self, answer: Roots) -> Result<Fields, msgpack::Error> {
+        Fields::all(&answer)
+    }
+
+    fn unpack(&self, fields: &Fields) -> Result<Roots, msgpack::Error> {
+        fields.read()
     }
 }

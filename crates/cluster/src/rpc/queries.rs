@@ -32,6 +32,7 @@ use state::usage::{OperatorUsage, ServiceUsage};
 use state::{Error, Query};
 use wire::msgpack;
 
+use super::Recipient;
 use super::envelope::{Fields, RpcQuery};
 
 fn parse(expression: &str, shape: &'static Shape) -> Result<Option<Filter>, Error> {
@@ -245,7 +246,7 @@ impl RpcQuery for state::kv::mirror::KvChanges {
     }
 
     /// A new cluster under the old name uses the same indexes again.
-    fn pack_for(&self, mut answer: Self::Answer, call: &crate::serve::Call) -> Result<Fields, msgpack::Error> {
+    fn pack_for(&self, mut answer: Self::Answer, call: &Recipient<'_>) -> Result<Fields, msgpack::Error> {
         answer.position.log ^= call.server.position().borrow().configuration.cluster;
         self.pack(answer)
     }
@@ -420,7 +421,7 @@ mod tests {
 
     use crate::rpc::Fields;
     use crate::rpc::envelope::pack_answer;
-    use crate::serve::tests::{meta, round_trip};
+    use crate::rpc::tests::{meta, round_trip};
 
     #[test]
     fn unhealthy_instances_are_left_out_if_the_server_ignores_the_filter() {

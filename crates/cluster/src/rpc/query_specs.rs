@@ -11,7 +11,7 @@ use state::{
 
 use super::Discovery;
 use super::commands::{LATER_IN_QUERY, LATER_IN_TXN};
-use crate::serve::serve_query::{Decode, decoder};
+use super::recipient::{Decode, decoder};
 use crate::{Arguments, Cost, MethodSpec, Owner};
 
 /// A query with a method.

@@ -6,8 +6,7 @@ use state::catalog::CompoundName;
 use state::config_entry::{ConfigEntryResolveServiceConfig, ServiceConfig, UpstreamName};
 use wire::msgpack::{self, Error, RawValue};
 
-use super::{Fields, RpcQuery};
-use crate::serve::Call;
+use super::{Fields, Recipient, RpcQuery};
 
 /// `structs.ServiceID`
 #[derive(Default, Serialize, Deserialize)]
@@ -56,9 +55,9 @@ impl RpcQuery for ConfigEntryResolveServiceConfig {
         Fields::all(&answer)
     }
 
-    fn pack_for(&self, answer: Self::Answer, call: &Call) -> Result<Fields, Error> {
+    fn pack_for(&self, answer: Self::Answer, call: &Recipient<'_>) -> Result<Fields, Error> {
         let mut fields = self.pack(answer)?;
-        if Fields::decode(&call.args)?.has("UpstreamServiceNames") {
+        if Fields::decode(call.args)?.has("UpstreamServiceNames") {
             return Ok(fields);
         }
         let rows: Vec<Row<UpstreamName>> = fields.take("UpstreamConfigs")?;

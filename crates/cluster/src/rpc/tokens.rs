@@ -10,8 +10,7 @@ use state::{Error, Query, ReadSet};
 use wire::msgpack;
 
 use super::versions::Version;
-use super::{Fields, RpcQuery};
-use crate::serve::Call;
+use super::{Fields, Recipient, RpcQuery};
 
 /// `structs.ACLTokenResponse`
 impl RpcQuery for TokenRead {
@@ -34,7 +33,7 @@ impl RpcQuery for TokenRead {
         Fields::all(self)?.and(Fields::of("Exact", &true)?).encode()
     }
 
-    fn pack_for(&self, mut answer: Self::Answer, call: &Call) -> Result<Fields, msgpack::Error> {
+    fn pack_for(&self, mut answer: Self::Answer, call: &Recipient<'_>) -> Result<Fields, msgpack::Error> {
         let args = call.fields()?;
         // This is how Consul's agents ask when they check permissions themselves.
         let resolves = self.token_id_type == "secret" && call.options.allow_stale && !self.expanded;
@@ -45,7 +44,7 @@ impl RpcQuery for TokenRead {
             return self.pack(answer);
         }
         // Consul's agents show the server's settings with an expanded token.
-        let (default, down) = call.server.parts.federation.settings.lookups.policy_words();
+        let (default, down) = call.policy_words;
         let policies = Fields::of("AgentACLDefaultPolicy", default)?.and(Fields::of("AgentACLDownPolicy", down)?);
         Ok(self.pack(answer)?.and(policies).and(Fields::of("ResolvedByAgent", &call.server.config().node_name)?))
     }
@@ -67,10 +66,10 @@ impl RpcQuery for TokenRead {
 }
 
 /// Links the token to policies for its parts that the caller may ignore. `ACL.PolicyResolve` serves them.
-fn link_substitutes(token: &mut Arc<Token>, args: &Fields, call: &Call) -> Result<(), Error> {
+fn link_substitutes(token: &mut Arc<Token>, args: &Fields, call: &Recipient<'_>) -> Result<(), Error> {
     let is_since_1_12 = args.has("Expanded");
     // Servers before 1.15 know legacy rules, but ignore them in a token with links, and fetch no substitutes.
-    let may_lose_rules = call.server.federates_with(Version::new(1, 12, 0)..Version::new(1, 15, 0));
+    let may_lose_rules = call.versions.federates_with(Version::new(1, 12, 0)..Version::new(1, 15, 0));
     let substitutes = Substitutes { node_identities: !is_since_1_12, legacy_rules: is_since_1_12 && !may_lose_rules };
     let roles = RoleBatchRead { role_ids: token.roles.iter().map(|link| link.id.clone()).collect() };
     let roles = roles.run(&call.server.state(), &mut ReadSet::default())?.answer;

@@ -23,11 +23,11 @@ use state::{Query as _, ReadSet, State};
 use tokio::time::timeout;
 use wire::rpc::Empty;
 
-use crate::route::call::Remote;
-use crate::route::handle::{Role, anonymous};
-use crate::rpc::{self, RpcClient};
+use crate::route::handle::anonymous;
+use crate::rpc::{self, Remote, RpcClient};
 use crate::tokens::lookup::fetch_token;
-use crate::{Cluster, Error, LocalServer, MethodSpec};
+use crate::tokens::remote::expanded_token;
+use crate::{Cluster, Error, Features, MethodSpec};
 
 /// How long one fact may take. Enough for a connection with TLS around the world.
 const WAIT: Duration = Duration::from_millis(2500);
@@ -73,12 +73,12 @@ impl Cluster {
     /// play no part. The error says why nothing is known.
     pub async fn examine_token(&self, token: &Secret, node: Option<&str>) -> Result<facts::Token, String> {
         let lookup = async {
-            let (answer, default) = match (&self.role, self.answering_server()) {
-                (Role::Client { tokens, .. }, _) => {
-                    (fetch_token(&self.clone().admitted(), token).await?, tokens.default_policy())
+            let (answer, default) = match (self.tokens(), self.answering_server()) {
+                (Some(tokens), _) => {
+                    (fetch_token(&self.route.clone().admitted(), token).await?, tokens.default_policy())
                 }
                 (_, Some(server)) if server.has_caught_up() => {
-                    (server.expanded_token(token).await?, server.config().acls.unwrap_or_default())
+                    (expanded_token(server, token).await?, server.config().acls.unwrap_or_default())
                 }
                 _ => return Err(Error::other("this server lacks the data")),
             };
@@ -101,35 +101,36 @@ impl Cluster {
     }
 }
 
-impl LocalServer {
+impl Features {
     /// Names are left out if `may` cannot read them. Unless `calls_out`, only gossip judges other datacenters.
     pub async fn leader_facts(&self, may: &dyn Authorizer, calls_out: bool) -> (LeaderFacts, Option<Unchecked>) {
-        let datacenters = self.datacenters().names().into_iter().map(|name| self.datacenter_facts(name, calls_out));
+        let datacenters =
+            self.server.datacenters().names().into_iter().map(|name| self.datacenter_facts(name, calls_out));
         let (followers, datacenters) = tokio::join!(self.follower_facts(), join_all(datacenters));
         let unchecked = followers.as_ref().err().map(|reason| Unchecked {
             subject: "the logs and states of the followers".to_owned(),
             reason: reason.clone(),
             ..Unchecked::default()
         });
-        let (state, mut replications) = (self.state(), self.replicated().facts());
-        replications.extend(self.mirror_facts());
+        let (state, mut replications) = (self.server.state(), self.replicator.status.facts());
+        replications.extend(self.mirrors.mirror_facts());
         let facts = LeaderFacts {
             level: state.level().0,
             followers: followers.unwrap_or_default(),
             certificates: stored_certificates(&state, may),
-            backups: self.backup_facts(),
+            backups: self.backups.backup_facts(),
             replications,
             datacenters,
-            peerings: self.peering_facts(&state, may.allows(Need::read(Resource::Peering))),
+            peerings: self.peerings.peering_facts(&state, may.allows(Need::read(Resource::Peering))),
             gateways: self.gateway_facts(&state),
-            unattended_checks: self.unattended_checks(may).await,
-            unsynced_agents: self.unsynced_agents(may),
+            unattended_checks: self.external.unattended_checks(may).await,
+            unsynced_agents: self.unsynced.unsynced_agents(may),
         };
         (facts, unchecked)
     }
 
     async fn follower_facts(&self) -> Result<Vec<Follower>, String> {
-        let report = timeout(WAIT, self.servers_report()).await.map_err(|_| NO_ANSWER)?;
+        let report = timeout(WAIT, self.server.servers_report()).await.map_err(|_| NO_ANSWER)?;
         let servers = report.map_err(|error| error.to_string())?.servers;
         let last_index = servers.iter().map(|server| server.last_index).max().unwrap_or(0);
         let followers = servers.into_iter().map(|server| Follower {
@@ -142,11 +143,11 @@ impl LocalServer {
     }
 
     async fn datacenter_facts(&self, name: String, calls_out: bool) -> Datacenter {
-        let known = self.datacenters().get(&name);
+        let known = self.server.datacenters().get(&name);
         let error = if known.is_some_and(|it| it.servers.with(|all| all.iter().all(|server| !server.is_alive))) {
             "none of its servers is alive in the WAN pool".to_owned()
         } else if calls_out {
-            match timeout(WAIT, self.in_datacenter(&name).prompt().ask_public::<String>(&rpc::LEADER)).await {
+            match timeout(WAIT, self.server.in_datacenter(&name).prompt().ask_public::<String>(&rpc::LEADER)).await {
                 Ok(Ok(leader)) if leader.is_empty() => "it has no leader".to_owned(),
                 Ok(Ok(_)) => String::new(),
                 Ok(Err(error)) => error.to_string(),
@@ -166,7 +167,7 @@ impl LocalServer {
             registered: gateways.len(),
             healthy: gateways.iter().filter(|gateway| gateway.passes(HealthFilter::NotCritical, &[])).count(),
             for_servers: server_gateways(&gateways, false).len(),
-            carry_federation: self.gateways().is_some(),
+            carry_federation: self.server.gateways().is_some(),
             carry_peerings: has_peers && state.peers_through_gateways(seen),
         }
     }

@@ -1,12 +1,11 @@
 //! The RPC server: puts each call on its route. A call for another server is forwarded without being decoded.
 //!
-//! Not here: what each method does (`state_methods.rs`, and the agent's own), and the route (`call.rs`).
+//! Not here: what each method does (`state_methods.rs`, and the agent's own), and the route.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use acl::{Authorizer, ForwardedToken, Secret};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use net::gateways::Gateways;
@@ -18,13 +17,14 @@ use tokio::time::Instant;
 use wire::msgpack;
 use wire::rpc::{Empty, Fault};
 
-use super::method::{Call, Methods, decode_call, unreadable};
-use crate::route::call::{Attempt, Remote, Request};
-use crate::route::handle::Caller;
-use crate::rpc::Fields;
+use super::audit::{audit_call, audits_calls};
+use super::method::{Call, Methods};
+use crate::route::call::{Attempt, Request};
+use crate::rpc::audit::call::status;
 use crate::rpc::config_entries::{fields_of, unwrapped, with_fields};
 use crate::rpc::envelope::{Options, Origin};
-use crate::{Arguments, Cluster, Error, LocalServer, MethodSpec};
+use crate::rpc::{Fields, Remote, UNKNOWN_METHOD, decode_call, unreadable};
+use crate::{Arguments, Error, Features};
 
 /// How long the next server may work on a forwarded call, beyond its wait for a leader and for changes.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(30);
@@ -35,26 +35,9 @@ type CallResult = Result<Vec<u8>, Fault>;
 /// Handles calls from client agents and other servers.
 #[derive(Clone)]
 pub struct Dispatcher {
-    pub server: LocalServer,
+    pub features: Arc<Features>,
     pub methods: Methods,
     pub grpc: grpc::Methods,
-}
-
-impl LocalServer {
-    /// The handle and the token for a request of another agent. An empty datacenter stands for this one.
-    pub(crate) fn on_arrival(
-        &self,
-        spec: &MethodSpec,
-        datacenter: &str,
-        token: &Secret,
-    ) -> (Cluster, Arc<dyn Authorizer>) {
-        let cluster = self.cluster_for(Caller::Peer);
-        if !datacenter.is_empty() && datacenter != cluster.datacenter() {
-            return cluster.forward_to(datacenter, token);
-        }
-        let carry = if spec.resolves_token { ForwardedToken::undecided } else { ForwardedToken::refusing };
-        (cluster, Arc::new(carry(token.clone())))
-    }
 }
 
 impl Dispatcher {
@@ -64,7 +47,7 @@ impl Dispatcher {
     }
 
     async fn answer_peer(&self, name: &str, args: Bytes, peer: Option<IpAddr>) -> CallResult {
-        let result = if self.server.audits_calls() {
+        let result = if audits_calls(&self.features.server) {
             // Boxed, so that parked queries do not keep room for it.
             Box::pin(self.answer_audited(name, args, peer)).await
         } else {
@@ -74,14 +57,19 @@ impl Dispatcher {
     }
 
     async fn answer_audited(&self, name: &str, args: Bytes, peer: Option<IpAddr>) -> Result<Vec<u8>, Error> {
-        let recording = self
-            .server
-            .audit_call(name, self.methods.spec(name).audited, &options_of(&args).token, &args, peer)
-            .await?;
+        let recording = audit_call(
+            &self.features.server,
+            name,
+            self.methods.spec(name).audited,
+            &options_of(&args).token,
+            &args,
+            peer,
+        )
+        .await?;
         let routing = Box::pin(self.route(name, args, peer));
         let Some(recording) = recording else { return routing.await };
         let result = recording.during(routing).await;
-        recording.end(crate::serve::audit::status(&result));
+        recording.end(status(&result));
         result
     }
 
@@ -90,19 +78,19 @@ impl Dispatcher {
         if name == FederationStateGet::METHOD {
             options.datacenter = msgpack::from_slice::<FederationStateGet>(&args).unwrap_or_default().target_datacenter;
         }
-        let spec = method.as_ref().map_or(&LocalServer::UNKNOWN_METHOD, |method| method.spec);
-        let (cluster, may) = self.server.on_arrival(spec, &options.datacenter, &options.token);
-        let is_relayed = cluster.relay_for(spec).is_some();
+        let spec = method.as_ref().map_or(&UNKNOWN_METHOD, |method| method.spec);
+        let (route, may) = self.features.server.on_arrival(spec, &options.datacenter, &options.token);
+        let is_relayed = route.relay_for(spec).is_some();
         if !is_relayed && let Err(error) = &method {
             return Err(error.clone());
         }
-        if let Some(server) = cluster.answering_server().filter(|server| server.owner_of(spec).is_some())
+        if let Some(server) = route.answering_server().filter(|server| server.owner_of(spec).is_some())
             && let Some((kind, _)) = unwrapped(&args)
         {
             server.require_replicated(&kind)?;
         }
-        let args = match cluster.answering_server() {
-            Some(_) => without_foreign_source(args, &options, cluster.datacenter()),
+        let args = match route.answering_server() {
+            Some(_) => without_foreign_source(args, &options, route.datacenter()),
             None => args,
         };
         let (blocks, began, mut is_first) = (options.read_options().blocks(), Instant::now(), true);
@@ -113,12 +101,11 @@ impl Dispatcher {
                 .then(|| i64::try_from(blocks.saturating_sub(began.elapsed()).as_nanos()).unwrap_or(0).max(1));
             match (attempt, &method) {
                 (Attempt::Here(..), Err(error)) => Box::pin(std::future::ready(Err(error.clone()))) as BoxFuture<'_, _>,
-                (Attempt::Here(server, may), Ok(method)) => {
+                (Attempt::Here(_, may), Ok(method)) => {
                     let options = Options { max_query_time: rest.unwrap_or(options.max_query_time), ..options.clone() };
-                    let (server, datacenter) = (server.clone(), Arc::clone(&cluster.client.datacenter));
                     method.answer(Call {
-                        server,
-                        datacenter,
+                        features: Arc::clone(&self.features),
+                        datacenter: Arc::clone(&route.client.datacenter),
                         method: spec.name,
                         args: args.clone(),
                         peer,
@@ -141,8 +128,8 @@ impl Dispatcher {
                 }
             }
         };
-        let result = cluster.call(Request { spec, may: &may, mode: options.mode(), blocks }, attempt).await;
-        if is_relayed && cluster.relay_for(spec).is_some() {
+        let result = route.call(Request { spec, may: &may, mode: options.mode(), blocks }, attempt).await;
+        if is_relayed && route.relay_for(spec).is_some() {
             self.shadow(name, args, options, &result);
         }
         result
@@ -158,7 +145,8 @@ impl Dispatcher {
     ) -> Result<Vec<u8>, msgpack::Error> {
         let (datacenter, token) = (&*remote.client.datacenter, remote.may.secret().cloned().unwrap_or_default());
         let mut fields = wait_ns.map_or_else(|| Ok(Fields::default()), |wait| Fields::of("MaxQueryTime", &wait))?;
-        if datacenter != self.server.config().datacenter && (datacenter != options.datacenter || token != options.token)
+        if datacenter != self.features.server.config().datacenter
+            && (datacenter != options.datacenter || token != options.token)
         {
             fields = fields.and(Fields::of("Datacenter", datacenter)?).and(Fields::of("Token", token.expose())?);
         }
@@ -210,22 +198,25 @@ impl Handler for Dispatcher {
     }
 
     fn is_server(&self, address: IpAddr) -> bool {
-        let view = self.server.position().borrow().clone();
-        let mut known =
-            view.configuration.peers.values().flat_map(|peer| self.server.address_of(peer).parse::<SocketAddr>());
+        let view = self.features.server.position().borrow().clone();
+        let mut known = view
+            .configuration
+            .peers
+            .values()
+            .flat_map(|peer| self.features.server.address_of(peer).parse::<SocketAddr>());
         // Connections to any loopback address come from 127.0.0.1.
         known.any(|known| known.ip() == address || known.ip().is_loopback() && address == Ipv4Addr::LOCALHOST)
     }
 
     fn gateways(&self) -> Option<Arc<Gateways>> {
-        self.server.gateways().cloned()
+        self.features.server.gateways().cloned()
     }
 
     fn raft(&self, stream: BoxedStream, peer: SocketAddr) -> BoxFuture<'static, ()> {
-        let server = self.server.clone();
+        let features = Arc::clone(&self.features);
         Box::pin(async move {
-            let ended = match server.receive_raft(stream).await {
-                Ok(Some(connection)) => server.serve_consul(connection).await,
+            let ended = match features.server.receive_raft(stream).await {
+                Ok(Some(connection)) => features.migration.serve_consul(connection).await,
                 other => other.map(drop).map_err(Error::from),
             };
             match ended {
@@ -239,16 +230,16 @@ impl Handler for Dispatcher {
     }
 
     fn snapshot(&self, stream: BoxedStream, peer: SocketAddr) -> BoxFuture<'static, ()> {
-        let server = self.server.clone();
+        let features = Arc::clone(&self.features);
         Box::pin(async move {
-            if let Err(error) = crate::rpc::archive_stream::answer(&server, stream, peer.ip()).await {
+            if let Err(error) = super::archive::answer(&features, stream, peer.ip()).await {
                 tracing::debug!(target: "agent.server", %peer, %error, "a snapshot stream ended");
             }
         })
     }
 
     fn grpc(&self, stream: BoxedStream, peer: SocketAddr) -> BoxFuture<'static, ()> {
-        let methods = self.grpc.for_client(Some(peer.ip())).relayed_by(self.server.clone());
+        let methods = self.grpc.for_client(Some(peer.ip())).relayed_by(self.features.server.clone());
         Box::pin(async move {
             if let Err(error) = grpc::serve(stream, methods, Port::Rpc, KeepAlive::DEFAULT).await {
                 tracing::debug!(target: "agent.server", %peer, error, "gRPC connection closed");

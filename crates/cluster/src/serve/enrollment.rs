@@ -3,25 +3,19 @@
 //! Invariants: such a caller reaches no other method and no other datacenter.
 
 use bytes::Bytes;
-use state::Level;
 use wire::rpc::Fault;
 
 use super::Dispatcher;
 use super::dispatch::options_of;
-use crate::{Error, MethodSpec, RateClass};
-
-/// Exchanges an ACL token for a certificate.
-pub const AUTO_ENCRYPT: MethodSpec = MethodSpec::write("AutoEncrypt.Sign", Level::MESH);
-/// Exchanges a JWT for a certificate and a configuration. Compat: Consul counts it as a read.
-pub const AUTO_CONFIG: MethodSpec =
-    MethodSpec::write("AutoConfig.InitialConfiguration", Level::MESH).counted_as(RateClass::Read).without_token();
+use crate::Error;
+use crate::rpc::{AUTO_CONFIG, AUTO_ENCRYPT};
 
 impl Dispatcher {
     pub(super) async fn answer_enrollment(self, method: String, args: Bytes) -> Result<Vec<u8>, Fault> {
         if method != AUTO_ENCRYPT.name && method != AUTO_CONFIG.name {
             return Err(format!("rpc: can't find service {method}").into());
         }
-        let (theirs, ours) = (options_of(&args).datacenter, &*self.server.config().datacenter);
+        let (theirs, ours) = (options_of(&args).datacenter, &*self.features.server.config().datacenter);
         if !theirs.is_empty() && theirs != ours {
             return Err(format!(
                 "mismatched datacenter (client_dc='{theirs}' server_dc='{ours}'); check client has same datacenter set \
@@ -29,10 +23,10 @@ impl Dispatcher {
             )
             .into());
         }
-        if method == AUTO_ENCRYPT.name && self.server.relays() {
+        if method == AUTO_ENCRYPT.name && self.features.server.relays() {
             // Compat: Consul has this method only on connections without a client certificate.
-            let leader = self.server.await_relay_leader().await.ok_or(Error::NoLeader)?;
-            return Ok(self.server.parts.client.pool.enroll(leader, &method, &args).await?.into());
+            let leader = self.features.server.await_relay_leader().await.ok_or(Error::NoLeader)?;
+            return Ok(self.features.server.client().pool.enroll(leader, &method, &args).await?.into());
         }
         self.answer(&method, args).await
     }

@@ -7,51 +7,41 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use server::ClusterView;
-use state::{ReadSet, Topic};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::LocalServer;
+use crate::Features;
+use crate::features::digest::compare_states;
+use crate::features::federation_state::maintain_federation_states;
+use crate::features::replication::forget_import;
 
-impl LocalServer {
+impl Features {
     /// Runs the leader's tasks whenever this server leads. Run it in a task that can be stopped.
-    pub async fn run_leader_tasks(self) {
-        if self.remote_primary().is_none() {
-            self.forget_import().await;
+    pub async fn run_leader_tasks(&self) {
+        let server = &self.server;
+        if server.remote_primary().is_none() {
+            forget_import(server).await;
         }
+
         let start = |tasks: &mut JoinSet<()>| {
-            tasks.spawn(self.clone().maintain_ca());
-            tasks.spawn(self.clone().replicate());
-            tasks.spawn(self.clone().mirror_keys());
-            tasks.spawn(self.clone().compare_states());
-            tasks.spawn(self.clone().take_backups());
-            tasks.spawn(self.clone().maintain_peerings());
-            tasks.spawn(self.clone().maintain_federation_states());
-            tasks.spawn(self.clone().direct_external_checks());
+            tasks.spawn(Arc::clone(&self.ca).maintain_ca());
+            tasks.spawn(Arc::clone(&self.replicator).replicate());
+            tasks.spawn(Arc::clone(&self.mirrors).mirror_keys());
+            tasks.spawn(compare_states(server.clone()));
+            tasks.spawn(Arc::clone(&self.backups).take_backups());
+            tasks.spawn(Arc::clone(&self.peerings).maintain_peerings());
+            tasks.spawn(maintain_federation_states(server.clone()));
+            tasks.spawn(Arc::clone(&self.external).direct_external_checks());
         };
         let clear = || {
-            self.parts.ca.forget_session();
-            self.parts.replicated.stop();
-            self.parts.mirrors.forget_progress();
-            self.parts.peerings.forget_streams();
-            self.parts.external.forget();
-            self.report_comparison(BTreeMap::new());
+            self.ca.forget_session();
+            self.replicator.status.stop();
+            self.mirrors.forget_progress();
+            self.peerings.forget_streams();
+            self.external.forget();
+            server.report_comparison(BTreeMap::new());
         };
-        while_leader(self.position(), start, clear).await;
-    }
-
-    /// Runs a task, and starts it over after each restore. Its argument says whether there has been one.
-    pub(crate) async fn across_restores<F: Future<Output = ()>>(&self, task: impl Fn(bool) -> F) {
-        let (mut everything, mut was_restored) = (ReadSet::default(), false);
-        everything.note(Topic::Everything);
-        loop {
-            let restore = self.watch(&everything, &self.state());
-            tokio::select! {
-                biased;
-                () = restore.touched() => was_restored |= restore.signal().is_replaced(),
-                () = task(was_restored) => return,
-            }
-        }
+        while_leader(server.position(), start, clear).await;
     }
 }
 

@@ -13,8 +13,8 @@ use state::acl::{Resolved, Token, TokenList, TokenRead};
 use wire::msgpack;
 
 use super::Call;
-use super::method::unreadable;
-use crate::rpc::Fields;
+use crate::rpc::{Fields, unreadable};
+use crate::tokens::remote::expanded_token;
 
 /// How long an agent may keep the response to `ACL.GetPolicy`.
 const POLICY_TTL_NS: i64 = 5_000_000_000;
@@ -24,7 +24,7 @@ pub(super) async fn get(call: Call) -> Result<Fields, crate::Error> {
     let may = &call.may;
     let token_id = call.read::<Fields>()?.get("ACL").map_err(|error| unreadable(&error))?;
     let query = TokenRead { token_id, token_id_type: "secret".to_owned(), expanded: false };
-    let found = call.server.read(&query, &call.options.read_options(), may).await?;
+    let found = call.server().read(&query, &call.options.read_options(), may).await?;
     pack_legacy(found.answer.token.as_slice(), found.meta)
 }
 
@@ -33,7 +33,7 @@ pub(super) async fn list(call: Call) -> Result<Fields, crate::Error> {
     let may = &call.may;
     may.require(Need::write(Resource::Acl)).map_err(Error::from)?;
     let query = TokenList { include_global: true, ..TokenList::default() };
-    let found = call.server.read(&query, &call.options.read_options(), may).await?;
+    let found = call.server().read(&query, &call.options.read_options(), may).await?;
     pack_legacy(&found.answer, found.meta)
 }
 
@@ -46,14 +46,14 @@ fn pack_legacy(tokens: &[Arc<Token>], meta: QueryMeta) -> Result<Fields, crate::
 
 /// `ACL.GetPolicy`. After each start, an agent uses this until it has seen that all servers know today's methods.
 pub(super) async fn get_policy(call: Call) -> Result<Fields, crate::Error> {
-    let default = call.server.config().acls.ok_or_else(|| Error::failed("ACL support disabled"))?;
+    let default = call.server().config().acls.ok_or_else(|| Error::failed("ACL support disabled"))?;
     let secret: String = call.read::<Fields>()?.get("ACL").map_err(|error| unreadable(&error))?;
-    let found = call.server.expanded_token(&Secret::new(secret)).await?;
+    let found = expanded_token(call.server(), &Secret::new(secret)).await?;
     // Agents of all datacenters ask the primary one, and do not say where they are.
     let mut policies = found.expanded.iter().flat_map(|expanded| &expanded.policies);
     let is_scoped =
         policies.any(|policy| !policy.datacenters.is_empty()) || found.token.as_ref().is_some_and(|token| token.local);
-    if is_scoped && !call.server.datacenters().names().is_empty() {
+    if is_scoped && !call.server().datacenters().names().is_empty() {
         return Err(Error::from(Denied::unknown_token()).into());
     }
     let resolved = Resolved::told(found, &call.datacenter, wall_clock()).map_err(Error::from)?;

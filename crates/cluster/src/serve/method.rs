@@ -11,17 +11,17 @@ use acl::Authorizer;
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use wire::budget::Budget;
 use wire::msgpack;
 
-use crate::rpc::envelope::{Fields, Options};
-use crate::{Error, LocalServer, MethodSpec};
+use crate::rpc::envelope::Options;
+use crate::rpc::{Recipient, UNKNOWN_METHOD, decode_call, unreadable};
+use crate::{Error, Features, LocalServer, MethodSpec};
 
 type CallFuture = Pin<Box<dyn Future<Output = Result<Vec<u8>, Error>> + Send>>;
 
 /// A call that this server answers.
 pub struct Call {
-    pub server: LocalServer,
+    pub(super) features: Arc<Features>,
     pub datacenter: Arc<str>,
     pub method: &'static str,
     pub args: Bytes,
@@ -33,26 +33,27 @@ pub struct Call {
 }
 
 impl Call {
-    pub(crate) fn fields(&self) -> Result<Fields, msgpack::Error> {
-        decode_call(&self.args, Fields::decode)
+    #[must_use]
+    pub fn server(&self) -> &LocalServer {
+        &self.features.server
+    }
+
+    pub(super) fn recipient(&self) -> Recipient<'_> {
+        let server = self.server();
+        Recipient {
+            args: &self.args,
+            options: &self.options,
+            datacenter: &self.datacenter,
+            server,
+            versions: &server.client().versions,
+            policy_words: server.resolver().policy_words(),
+        }
     }
 
     /// Decodes the arguments. Unknown fields are ignored.
     pub fn read<T: DeserializeOwned>(&self) -> Result<T, Error> {
         decode_call(&self.args, msgpack::from_slice).map_err(|error| unreadable(&error))
     }
-}
-
-/// Decodes the arguments of a call within their [`Budget`].
-pub(super) fn decode_call<T>(
-    args: &[u8],
-    decode: impl FnOnce(&[u8]) -> Result<T, msgpack::Error>,
-) -> Result<T, msgpack::Error> {
-    Budget::for_call(args).decode(|| decode(args))?
-}
-
-pub(crate) fn unreadable(error: &msgpack::Error) -> Error {
-    Error::Other(format!("rpc: cannot decode: {error}"))
 }
 
 /// One method.
@@ -121,7 +122,7 @@ impl Methods {
 
     /// The declaration of a method, or the one that stands for all unknown methods.
     pub(super) fn spec(&self, name: &str) -> &'static MethodSpec {
-        self.0.get(name).map_or(&LocalServer::UNKNOWN_METHOD, |method| method.spec)
+        self.0.get(name).map_or(&UNKNOWN_METHOD, |method| method.spec)
     }
 
     /// Compat: Consul's error distinguishes an unknown service from an unknown method.

@@ -1,17 +1,23 @@
-//! The entrances for other agents, and the tables of their methods.
+//! Puts a server together (`features.rs`), and has the entrances: for this agent (`handle.rs`), for RPC (`dispatch.rs`)
+//! and for gRPC.
 
-pub(crate) mod audit;
+mod archive;
+mod audit;
 pub mod checkup;
 mod dispatch;
-pub(crate) mod enrollment;
-pub mod grpc;
+mod enrollment;
+pub(crate) mod features;
+mod grpc;
+pub(crate) mod handle;
 mod leading;
 mod legacy_acl;
-pub(crate) mod method;
+mod method;
 mod operator;
-pub(crate) mod reuse;
-pub(crate) mod serve_query;
-pub(crate) mod state_methods;
+mod read;
+mod reuse;
+mod serve_query;
+mod shadow;
+mod state_methods;
 #[cfg(test)]
 mod tests;
 

@@ -1,6 +1,6 @@
 //! Operator requests: raft configuration, leadership transfer and server health.
 //!
-//! Not here: the server-side handlers (`endpoint`).
+//! Not here: the server-side handlers (`features`).
 
 use std::sync::Arc;
 
@@ -41,7 +41,7 @@ impl Cluster {
         let request = &TransferLeader { id: id.unwrap_or_default().to_owned() };
         let attempt = |attempt| async move {
             match attempt {
-                Attempt::Here(server, may) => server.run(request.clone(), &may).await.map(drop),
+                Attempt::Here(server, may) => server.run(request.clone(), server, &may).await.map(drop),
                 // Compat: Consul's servers accept this only over gRPC.
                 Attempt::There(remote) => remote.transfer_leadership(id).await,
             }

@@ -15,6 +15,7 @@ use state::kv::Octets;
 use wire::rpc::Fault;
 
 use super::Call;
+use super::audit::audits_calls;
 use super::serve_query::in_turns;
 use crate::Error;
 use crate::rpc::reuse::{Body, Read, ReadResult, Reply, Request};
@@ -72,8 +73,8 @@ impl<'a> Batch<'a> {
     /// See [`Read::follows`].
     async fn follow(&mut self, read: &'a Read, known: &Octets, options: &ReadOptions) -> Result<ReadResult, Error> {
         // A server that has not caught up would refuse a token that it does not have yet.
-        self.call.server.prove(options.mode).await?;
-        let Some(permissions) = self.call.server.watch_token(read.token.expose())? else {
+        self.call.server().prove(options.mode).await?;
+        let Some(permissions) = self.call.server().watch_token(read.token.expose())? else {
             return Ok(ReadResult::default());
         };
         let at_once = ReadOptions { min_index: Index(0), ..options.clone() };
@@ -92,12 +93,12 @@ impl<'a> Batch<'a> {
     }
 
     async fn run(&mut self, read: &'a Read, options: &ReadOptions) -> Result<ReadResult, Error> {
-        let server = &self.call.server;
+        let server = self.call.server();
         let query = crate::rpc::decoder_of_reused(&read.method).map(|decode| decode(&read.args.0)).transpose()?;
         // Other reads must not wait while the primary datacenter is asked for a token.
         let is_accepted = self.work_bytes <= WORK_BYTES_MAX && !server.must_fetch(&read.token);
         // The audit log needs each read as a call of its own.
-        let is_accepted = is_accepted && !server.audits_calls();
+        let is_accepted = is_accepted && !audits_calls(server);
         let Some(query) = query.filter(|query| is_accepted && query.reuse().is_some()) else {
             return Ok(ReadResult::default());
         };
@@ -112,7 +113,9 @@ impl<'a> Batch<'a> {
             CacheableResult::Fresh { answer, basis } => (answer, Some(basis)),
             CacheableResult::Uncacheable(answer) => (answer, None),
         };
-        let body = query.body(query.answer_fields(answer.answer, self.call)?).map_err(|error| unreadable(&error))?;
+        let body = query
+            .body(query.answer_fields(answer.answer, &self.call.recipient())?)
+            .map_err(|error| unreadable(&error))?;
         self.work_bytes += body.len();
         let is_wanted =
             || body.len() > ONE_OFF_BYTES_MAX || !options.min_index.is_zero() || server.answers().was_requested(&key);
@@ -135,7 +138,7 @@ impl<'a> Batch<'a> {
             let pieces = chunked.pieces(&Positions::of(&self.request.chunks.0));
             self.reply.bodies.push(Body { digest: digest.clone(), pieces });
         }
-        let meta = self.call.server.meta_of(encoded, mode);
+        let meta = self.call.server().meta_of(encoded, mode);
         self.reply.known_leader = meta.known_leader;
         self.reply.last_contact =
             self.reply.last_contact.max(meta.last_contact.as_nanos().try_into().unwrap_or(u64::MAX));

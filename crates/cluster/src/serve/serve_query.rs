@@ -6,46 +6,16 @@ use std::task::Poll;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use server::{AnyAnswer, CacheableResult, Encoded, SharedBody};
+use server::{CacheableResult, Encoded, SharedBody};
 use tokio::sync::Semaphore;
-use wire::msgpack;
 
-use super::method::{Call, Method, decode_call, unreadable};
-use crate::rpc::envelope::{AnyRpcQuery, Fields, RpcQuery};
+use super::method::{Call, Method};
+use crate::rpc::envelope::{Fields, RpcQuery};
+use crate::rpc::{Decode, Served, decoder, unreadable};
 use crate::{Error, MethodSpec};
 
 /// How many blocking queries may be in the runtime's queue at a time.
 const QUEUED_MAX: usize = 32;
-
-/// The steps that depend on the type of the query.
-pub(crate) trait Served: AnyRpcQuery {
-    fn answer_fields(&self, answer: AnyAnswer, call: &Call) -> Result<Fields, Error>;
-    fn body(&self, fields: Fields) -> Result<Vec<u8>, msgpack::Error>;
-}
-
-impl<Q: RpcQuery> Served for Q {
-    fn answer_fields(&self, answer: AnyAnswer, call: &Call) -> Result<Fields, Error> {
-        let mut answer = answer.of::<Q>();
-        self.refuse(&answer)?;
-        if !call.options.filter.is_empty() {
-            self.filter(&mut answer, &call.options.filter)?;
-        }
-        self.pack_for(answer, call)
-            .and_then(|fields| self.place(fields, &call.datacenter))
-            .map_err(|error| unreadable(&error))
-    }
-
-    fn body(&self, fields: Fields) -> Result<Vec<u8>, msgpack::Error> {
-        self.seal(fields)
-    }
-}
-
-pub(crate) type Decode = fn(&[u8]) -> Result<Box<dyn Served>, Error>;
-
-/// Decodes the arguments of this query.
-pub(crate) fn decoder<Q: RpcQuery>(args: &[u8]) -> Result<Box<dyn Served>, Error> {
-    Ok(Box::new(decode_call(args, Q::unpack_arguments).map_err(|error| unreadable(&error))?))
-}
 
 /// The RPC method of a query.
 pub(super) fn query<Q: RpcQuery>() -> Method {
@@ -78,7 +48,7 @@ pub(crate) async fn in_turns<F: Future>(mut query: Pin<&mut F>) -> F::Output {
 }
 
 async fn answer(query: &dyn Served, call: &Call) -> Result<Vec<u8>, Error> {
-    let (server, may, options) = (&call.server, &call.may, call.options.read_options());
+    let (server, may, options) = (call.server(), &call.may, call.options.read_options());
     let key = cache_key(query, call);
     let (fields, meta) = match server.read_shared(query, &options, may, key.as_deref()).await? {
         CacheableResult::Kept(encoded) => (
@@ -86,7 +56,7 @@ async fn answer(query: &dyn Served, call: &Call) -> Result<Vec<u8>, Error> {
             server.meta_of(&encoded, options.mode),
         ),
         CacheableResult::Fresh { answer, basis } => {
-            let (fields, meta) = (query.answer_fields(answer.answer, call)?, answer.meta);
+            let (fields, meta) = (query.answer_fields(answer.answer, &call.recipient())?, answer.meta);
             if let Some(key) = key
                 && let Ok(body) = fields.encode()
             {
@@ -94,7 +64,7 @@ async fn answer(query: &dyn Served, call: &Call) -> Result<Vec<u8>, Error> {
             }
             (fields, meta)
         }
-        CacheableResult::Uncacheable(answer) => (query.answer_fields(answer.answer, call)?, answer.meta),
+        CacheableResult::Uncacheable(answer) => (query.answer_fields(answer.answer, &call.recipient())?, answer.meta),
     };
     fields.with_meta(meta).and_then(|fields| query.body(fields)).map_err(|error| unreadable(&error))
 }

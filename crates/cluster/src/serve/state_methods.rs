@@ -11,28 +11,21 @@ use state::{Command, Level};
 use wire::duration::GoDuration;
 use wire::rpc::Empty;
 
-use super::method::{Call, Method, decode_call, unreadable};
+use super::method::{Call, Method};
 use super::serve_query::query;
+use crate::features::failover::fail_over;
 use crate::features::peering::{self, PeeringQuery};
-use crate::features::{autopilot, feature_gate, raft};
+use crate::features::{autopilot, feature_gate, raft, replication};
 use crate::route::endpoint::Endpoint;
 use crate::route::index;
 use crate::rpc::client::Renewal;
 use crate::rpc::commands::{self, Decode, assign_new_ids, pack_outcome};
 use crate::rpc::envelope::{Meta, pack_answer};
 use crate::rpc::query_specs::DeclaredQuery as _;
-use crate::rpc::{Fields, reuse};
+use crate::rpc::{self, Fields, LEADER, PEERS, PING, RAFT_STATS, RENEW, decode_call, reuse, unreadable};
 use crate::tokens::endpoint;
-use crate::{Error, MethodSpec, MirrorList, Owner};
+use crate::{Error, Features, MethodSpec, MirrorList, Owner};
 
-pub(crate) const PING: MethodSpec = status("Status.Ping").never_relayed();
-pub(crate) const LEADER: MethodSpec = status("Status.Leader");
-pub(crate) const PEERS: MethodSpec = status("Status.Peers");
-pub(crate) const RAFT_STATS: MethodSpec = status("Status.RaftStats").never_relayed();
-/// The agent answers it, from its WAN pool.
-pub const LIST_DATACENTERS: MethodSpec =
-    MethodSpec::read("Catalog.ListDatacenters", Level::FIRST).on_any_server().without_token();
-pub(crate) const RENEW: MethodSpec = MethodSpec::write("Session.Renew", Level::FIRST).repeatable();
 const REMOVE_BY_ADDRESS: MethodSpec = MethodSpec { name: "Operator.RaftRemovePeerByAddress", ..raft::RaftRemove::SPEC };
 const LEGACY_GET: MethodSpec =
     MethodSpec::query("ACL.Get", Level::CONFIG_ENTRIES).sent_to_older_servers().owned_by(Owner::TokenStore);
@@ -40,10 +33,6 @@ const LEGACY_LIST: MethodSpec =
     MethodSpec::query("ACL.List", Level::CONFIG_ENTRIES).sent_to_older_servers().owned_by(Owner::TokenStore);
 const LEGACY_POLICY: MethodSpec =
     MethodSpec::read("ACL.GetPolicy", Level::CONFIG_ENTRIES).sent_to_older_servers().without_token();
-
-const fn status(name: &'static str) -> MethodSpec {
-    MethodSpec::read(name, Level::FIRST).on_any_server().exempt().without_token().never_audited()
-}
 
 pub(super) fn all() -> Vec<Method> {
     let writes = commands::METHODS.iter().map(|(spec, decode)| write(spec, *decode));
@@ -75,7 +64,7 @@ pub(super) fn all() -> Vec<Method> {
         run::<state::coordinate::Coordinate>(),
         run::<endpoint::Logout>(),
         run::<endpoint::Authorize>(),
-        run::<endpoint::ReplicationStatus>(),
+        run::<replication::ReplicationStatus>(),
         run::<endpoint::Explain>(),
         run::<endpoint::LegacyApply>(),
         Method::new(&LEGACY_GET, super::legacy_acl::get),
@@ -153,10 +142,10 @@ pub(super) fn all() -> Vec<Method> {
         query::<state::peering::TrustBundles>(),
         peerings::<state::peering::PeeringRead>(),
         peerings::<state::peering::PeeringList>(),
-        run::<peering::GenerateToken>(),
-        run::<peering::Establish>(),
-        run::<peering::PeeringDelete>(),
-        run::<peering::ExchangeSecret>(),
+        run::<rpc::peering::GenerateToken>(),
+        run::<rpc::peering::Establish>(),
+        run::<rpc::peering::PeeringDelete>(),
+        run::<rpc::peering::ExchangeSecret>(),
         run::<peering::SignForPeers>(),
         run::<state::federation_state::FederationStateRequest>(),
         query::<state::federation_state::FederationStateGet>(),
@@ -204,7 +193,7 @@ fn write(spec: &'static MethodSpec, decode: Decode) -> Method {
             Command::PreparedQuery(request) => request.query.id.clone(),
             _ => String::new(),
         };
-        let outcome = call.server.write(command, &**may).await?;
+        let outcome = call.server().write(command, &**may).await?;
         pack_outcome(&id, spec, outcome).map_err(|error| unreadable(&error))
     })
 }
@@ -213,35 +202,43 @@ fn write(spec: &'static MethodSpec, decode: Decode) -> Method {
 async fn execute(call: Call) -> Result<Vec<u8>, Error> {
     let query: PreparedQueryExecute = call.read()?;
     let (may, options) = (&call.may, call.options.read_options());
-    let answer = call.server.read(&query, &options, may).await?;
-    let answer = call.server.fail_over(answer, &query, &options, may).await;
+    let answer = call.server().read(&query, &options, may).await?;
+    let answer = fail_over(call.server(), answer, &query, &options, may).await;
     pack_answer(&query, answer, &call.datacenter).map_err(|error| unreadable(&error))
 }
 
 /// Runs an [`Endpoint`].
-fn run<E: Endpoint>() -> Method {
+fn run<E: Endpoint>() -> Method
+where
+    Features: AsRef<E::Part>,
+{
     run_as::<E>(&E::SPEC)
 }
 
-fn run_as<E: Endpoint>(spec: &'static MethodSpec) -> Method {
-    Method::new(spec, |call| async move { call.server.run(call.read::<E>()?, &call.may).await })
+fn run_as<E: Endpoint>(spec: &'static MethodSpec) -> Method
+where
+    Features: AsRef<E::Part>,
+{
+    Method::new(spec, |call| async move {
+        call.server().run(call.read::<E>()?, Features::as_ref(&call.features), &call.may).await
+    })
 }
 
 fn peerings<Q: PeeringQuery>() -> Method {
     Method::packed(&Q::SPEC, |call| async move {
         let query: Q = call.read()?;
-        let answer = call.server.read_peerings(&query, &call.options.read_options(), &call.may).await?;
+        let answer = call.features.peerings.read_peerings(&query, &call.options.read_options(), &call.may).await?;
         pack_answer(&query, answer, &call.datacenter).map_err(|error| unreadable(&error))
     })
 }
 
 async fn ca_roots(call: Call) -> Result<Vec<u8>, Error> {
-    let answer = call.server.ca_roots(&call.options.read_options()).await?;
+    let answer = call.features.ca.ca_roots(&call.options.read_options()).await?;
     pack_answer(&CaRoots {}, answer, &call.datacenter).map_err(|error| unreadable(&error))
 }
 
 async fn renew(call: Call) -> Result<Vec<u8>, Error> {
-    let (server, may) = (&call.server, &call.may);
+    let (server, may) = (call.server(), &call.may);
     let renewal: Renewal = call.read()?;
     let id = if renewal.session_id.is_empty() { renewal.session } else { renewal.session_id };
     let session = server.renew_session(&id, &**may).await?;
@@ -252,11 +249,11 @@ async fn renew(call: Call) -> Result<Vec<u8>, Error> {
 }
 
 async fn leader(call: Call) -> Result<String, Error> {
-    Ok(call.server.leader_address().unwrap_or_default())
+    Ok(call.server().leader_address().unwrap_or_default())
 }
 
 async fn peers(call: Call) -> Result<Vec<String>, Error> {
-    Ok(call.server.raft_configuration().into_iter().map(|peer| peer.address).collect())
+    Ok(call.server().raft_configuration().into_iter().map(|peer| peer.address).collect())
 }
 
 #[derive(Serialize)]
@@ -268,8 +265,8 @@ struct RaftStats {
 }
 
 async fn raft_stats(call: Call) -> Result<RaftStats, Error> {
-    let stats = call.server.stats();
-    let own = || (call.server.last_contact(), Position { term: stats.last_log_term, index: stats.last_log_index });
-    let (silence, last) = call.server.raft_stats_for_consul().unwrap_or_else(own);
+    let stats = call.server().stats();
+    let own = || (call.server().last_contact(), Position { term: stats.last_log_term, index: stats.last_log_index });
+    let (silence, last) = call.features.migration.raft_stats_for_consul().unwrap_or_else(own);
     Ok(RaftStats { last_contact: GoDuration::from(silence).to_string(), last_term: last.term, last_index: last.index })
 }

@@ -7,31 +7,17 @@ use std::time::Duration;
 
 use acl::{AllowAll, DefaultPolicy, Secret};
 use bytes::Bytes;
-use server::{Config, QueryMeta, QueryResult, ReadMode, ReadOptions};
+use server::{Config, ReadMode, ReadOptions};
 use state::catalog::{CatalogListNodes, CatalogListServices, NodesQuery};
 use state::kv::{Entry, KeyQuery, KvGet, KvsRequest, Octets, Op};
 use state::{Command, Index, Outcome, Query};
 
 use super::{Dispatcher, Method, Methods};
-use crate::rpc::envelope::{Meta, Options, pack_answer, pack_query};
+use crate::rpc::envelope::{Meta, Options, pack_query};
+use crate::rpc::tests::{round_trip, unpack};
 use crate::rpc::{Fields, RpcQuery, commands, reuse};
-use crate::tests::{config, start};
+use crate::tests::{config, start_with_features};
 use crate::{HandledBy, MethodSpec, RateClass};
-
-pub(super) fn meta() -> QueryMeta {
-    QueryMeta {
-        index: Index(7),
-        known_leader: true,
-        last_contact: Duration::from_millis(3),
-        mode: ReadMode::Stale,
-        filtered: true,
-    }
-}
-
-pub(super) fn round_trip<Q: RpcQuery>(query: &Q, answer: Q::Answer) -> QueryResult<Q::Answer> {
-    let packed = pack_answer(query, QueryResult { answer, meta: meta() }, "dc1").unwrap();
-    super::unpack(query, &packed, ReadMode::Stale).unwrap().of::<Q>()
-}
 
 #[test]
 fn query_round_trips_with_its_options() {
@@ -70,12 +56,6 @@ fn names_of_services_keep_their_tags() {
     assert!(tags["db"].is_empty());
 }
 
-/// Decodes the arguments of a method into a command.
-pub(super) fn unpack(method: &str, args: &[u8]) -> Command {
-    let (_, decode) = commands::METHODS.iter().find(|(spec, _)| spec.name == method).unwrap();
-    decode(args).unwrap()
-}
-
 #[test]
 fn commands_and_outcomes_round_trip() {
     let dir_ent = Entry { key: "a".into(), value: Octets::copied(b"v"), ..Entry::default() };
@@ -105,7 +85,7 @@ fn a_method_is_found_by_its_name_only() {
 #[test]
 #[should_panic(expected = "two RPC methods are called KVS.Get")]
 fn a_name_has_one_method() {
-    let _ = Methods::new(vec![Method::new(&<KvGet as super::DeclaredQuery>::SPEC, |_| async { Ok(()) })]);
+    let _ = Methods::new(vec![Method::new(&<KvGet as crate::rpc::DeclaredQuery>::SPEC, |_| async { Ok(()) })]);
 }
 
 /// In Consul, the class of each method happens to follow from its name.
@@ -141,9 +121,10 @@ type CallResult = Result<Vec<u8>, wire::rpc::Fault>;
 /// A server with ACLs enabled and one object of each type.
 async fn guarded() -> Dispatcher {
     let config = Config { acls: Some(DefaultPolicy::Deny), ..config() };
-    let server = start(config);
+    let features = start_with_features(config);
+    let server = &features.server;
     server.settle_acls(&Secret::new("root")).await.unwrap();
-    let dispatcher = Dispatcher { server, methods: Methods::new(Vec::new()), grpc: Default::default() };
+    let dispatcher = Dispatcher { features, methods: Methods::new(Vec::new()), grpc: Default::default() };
     for (method, args) in WRITES {
         dispatcher.answer(method, with(args, "root")).await.unwrap_or_else(|error| panic!("{method}: {error:?}"));
     }
@@ -193,7 +174,7 @@ fn with(args: &str, token: &str) -> Bytes {
 #[tokio::test]
 async fn every_method_enforces_acls() {
     let dispatcher = guarded().await;
-    let before = dispatcher.server.state().applied();
+    let before = dispatcher.features.server.state().applied();
     for (method, args) in WRITES {
         for (token, refusal) in [("", "Permission denied"), ("nobody's", "ACL not found")] {
             let refused = match dispatcher.answer(method, with(args, token)).await {
@@ -214,10 +195,10 @@ async fn every_method_enforces_acls() {
         let told = answer.as_ref().is_ok_and(|body| String::from_utf8_lossy(body).contains(MARK));
         assert!(!told, "{method} {args} tells everybody");
     }
-    assert_eq!(dispatcher.server.state().applied(), before, "nothing was written");
+    assert_eq!(dispatcher.features.server.state().applied(), before, "nothing was written");
 
     // Every method finds an object with these arguments.
-    let (session, query) = (dispatcher.server.state().sessions().next().unwrap().id.clone(), "zqx");
+    let (session, query) = (dispatcher.features.server.state().sessions().next().unwrap().id.clone(), "zqx");
     let asked = format!(
         r#"{{"Key": "zqx", "ServiceName": "zqx", "Node": "zqx", "NodeName": "zqx", "State": "any", "Prefix": "",
             "SessionID": "{session}", "QueryIDOrName": "{query}", "PolicyName": "zqx", "RoleName": "zqx",

@@ -3,3 +3,4 @@
 pub mod auth_method;
 pub mod endpoint;
 pub mod lookup;
+pub(crate) mod remote;

@@ -37,7 +37,7 @@ pub fn method(sources: Sources) -> Method {
 
 /// A call without a token uses the agent's token for DNS.
 async fn query(mut responder: Responder, request: Request<Packet>) -> Result<Response<Packet>, Status> {
-    let (token, since): (Secret, _) = (cluster::serve::grpc::token(&request), Instant::now());
+    let (token, since): (Secret, _) = (cluster::rpc::grpc::token(&request), Instant::now());
     let Packet { bytes, protocol } = request.into_inner();
     let transport = match protocol {
         TCP => Transport::Tcp,

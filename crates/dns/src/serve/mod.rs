@@ -206,7 +206,7 @@ impl Responder {
     /// Whether the state is complete. After a restart it may lack entries until there is a leader again. If it lacks
     /// the token, every name would seem to be missing.
     fn is_loaded(&self, may: &dyn Authorizer) -> bool {
-        let server = self.sources.cluster.as_ref().and_then(Cluster::server);
+        let server = self.sources.cluster.as_ref().and_then(|cluster| cluster.server());
         !may.is_undecided() && server.is_none_or(|server| server.has_caught_up())
     }
 
@@ -247,7 +247,9 @@ impl Responder {
         if self.elsewhere(&settings, &*may).is_some() {
             return Handled { outcome: Outcome::Fetch, subject: Subject::Elsewhere };
         }
-        if let Some(follower) = self.sources.cluster.as_ref().and_then(Cluster::server).filter(|own| !own.is_leader()) {
+        if let Some(follower) =
+            self.sources.cluster.as_ref().and_then(|cluster| cluster.server()).filter(|own| !own.is_leader())
+        {
             count_if_stale(follower.last_contact());
         }
         let source = Some(source);

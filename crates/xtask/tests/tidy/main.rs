@@ -5,6 +5,7 @@
 
 mod arrows;
 mod dependencies;
+mod folders;
 mod grid;
 mod links;
 mod platform;

@@ -12,6 +12,7 @@ mod role;
 mod template;
 mod token;
 
+use cluster::Features;
 use cluster::route::endpoint::Endpoint;
 use cluster::rpc::RpcQuery;
 use http::{Method, StatusCode};
@@ -174,7 +175,10 @@ async fn decoded<T: DeserializeOwned>(req: &mut Request, what: &str) -> Result<T
 }
 
 /// Runs a write endpoint.
-async fn run<E: Endpoint>(api: &Api, caller: &Caller, request: &E) -> Result<E::Answer, Failure> {
+async fn run<E: Endpoint>(api: &Api, caller: &Caller, request: &E) -> Result<E::Answer, Failure>
+where
+    Features: AsRef<E::Part>,
+{
     // Compat: on writes, a missing object is a 403, not a 404.
     let refused = |error| match error {
         cluster::Error::Refused(state::Error::NotFound(text)) => Failure::new(StatusCode::FORBIDDEN, text),
@@ -184,7 +188,10 @@ async fn run<E: Endpoint>(api: &Api, caller: &Caller, request: &E) -> Result<E::
 }
 
 /// Deletes an object, or returns Consul's error if it does not exist.
-async fn delete<E: Endpoint>(api: &Api, caller: &Caller, request: &E, what: &str) -> Result<Reply, Failure> {
+async fn delete<E: Endpoint>(api: &Api, caller: &Caller, request: &E, what: &str) -> Result<Reply, Failure>
+where
+    Features: AsRef<E::Part>,
+{
     match caller.cluster(api).run(request, &caller.may).await {
         Ok(_) => Ok(Reply::json(&true)),
         Err(cluster::Error::Refused(state::Error::NotFound(_))) => {

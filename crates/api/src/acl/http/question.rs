@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use acl::{DefaultPolicy, Grants, Named, Need, Resource, Rules};
-use cluster::tokens::endpoint::{AuthorizationRequest, Authorize, Explain, Explained, ReplicationStatus};
+use cluster::features::replication::ReplicationStatus;
+use cluster::tokens::endpoint::{AuthorizationRequest, Authorize, Explain, Explained};
 use http::Method;
 
 use crate::Api;

@@ -14,25 +14,25 @@ use state::ca::{Authority, CaCommand, CaRoots, Config, Root, Roots};
 use state::{Command, Index, Level};
 
 use super::provider::{Keys, Provider};
-use super::{SignIntermediate, refused, unix_now};
-use crate::{Error, LocalServer};
+use super::{Ca, SignIntermediate, refused, unix_now};
+use crate::Error;
 
-impl LocalServer {
+impl Ca {
     /// Applies an operator's configuration, or checks the current one. `primary` has the roots of the primary
     /// datacenter, unless that is this one.
     pub(super) async fn reconcile_ca(
-        &self,
+        self: &Arc<Self>,
         requested: Option<Config>,
         primary: Option<&Roots>,
     ) -> Result<Common, Error> {
         // Before a provider is asked to create anything.
-        self.require_level(Level::MESH).await?;
-        let mut clock = self.parts.ca.changing.lock().await;
+        self.server.require_level(Level::MESH).await?;
+        let mut clock = self.changing.lock().await;
         let (stored, index) = {
-            let state = self.state();
+            let state = self.server.state();
             (Arc::clone(state.ca()), state.ca_index())
         };
-        let current = stored.config.as_ref().unwrap_or(&self.ca_settings().initial);
+        let current = stored.config.as_ref().unwrap_or(&self.settings.initial);
         let is_requested = requested.is_some();
         let mut config = requested.map_or_else(|| Ok(current.clone()), |requested| updated(current, requested))?;
         if let Some(primary) = primary {
@@ -55,7 +55,7 @@ impl LocalServer {
         clock.read(wall_clock(), server::now());
         let next = successor(&stored, config, root, &provider, &clock)?;
         if next != *stored {
-            self.write(Command::Ca(CaCommand::replace(index, next)), &AllowAll).await?;
+            self.server.write(Command::Ca(CaCommand::replace(index, next)), &AllowAll).await?;
             provider.keep_session(self);
             let event = if is_new { "CA has a new active root" } else { "CA updated" };
             tracing::info!(target: "agent.connect.ca", root = root_id, "{event}");
@@ -118,16 +118,16 @@ impl LocalServer {
 
     /// The active root of the primary datacenter, with an intermediate for this one.
     async fn secondary_root(
-        &self,
+        self: &Arc<Self>,
         provider: &mut Provider,
         stored: &Authority,
         primary: &Roots,
     ) -> Result<Root, Error> {
         let theirs = primary.active().ok_or_else(|| refused("primary datacenter does not have an active root CA"))?;
         let mut root = stored.active_root().filter(|ours| ours.id == theirs.id).unwrap_or(theirs).clone();
-        let may: Arc<dyn Authorizer> = Arc::new(ForwardedToken::granting(self.replication_token()));
+        let may: Arc<dyn Authorizer> = Arc::new(ForwardedToken::granting(self.server.replication_token()));
         let sign = |csr| async move {
-            let pem = self.run(SignIntermediate { csr }, &may).await;
+            let pem = self.server.run(SignIntermediate { csr }, self, &may).await;
             let pem =
                 pem.map_err(|error| refused(format!("the primary datacenter did not sign our intermediate: {error}")))?;
             Ok(Certificate::from_pem(&pem)?)
@@ -139,10 +139,10 @@ impl LocalServer {
 
     /// The roots of the primary datacenter, once their index is above `known`. `None` in the primary datacenter.
     pub(super) async fn primary_roots(&self, known: Index) -> Result<Option<QueryResult<Roots>>, Error> {
-        let Some(primary) = self.remote_primary() else { return Ok(None) };
+        let Some(primary) = self.server.remote_primary() else { return Ok(None) };
         // A stale answer could bring back a root that was just replaced.
         let options = ReadOptions::blocking(known, None, ReadMode::Consistent, &mut rand::rng());
-        let roots = self.read_all(primary, &CaRoots {}, &options, Secret::default(), "roots are missing");
+        let roots = self.server.read_all(primary, &CaRoots {}, &options, Secret::default(), "roots are missing");
         roots.await.map(Some).map_err(|error| refused(format!("failed to get CA roots from primary DC: {error}")))
     }
 }

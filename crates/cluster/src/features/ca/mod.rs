@@ -22,14 +22,14 @@ use std::time::Duration;
 use acl::{AllowAll, Authorizer};
 use parking_lot::Mutex;
 use replica::leader::WallClock;
-use server::{QueryResult, ReadMode, ReadOptions};
+use server::{QueryResult, ReadOptions};
 use state::ca::{CaRoots, Config, Roots};
-use state::{Index, Level, ReadSet};
+use state::{Level, ReadSet};
 use tokio::sync::Notify;
 
 pub use self::endpoint::{ConfigurationGet, ConfigurationSet, Sign, SignIntermediate};
 pub use self::keys::generate_key;
-use crate::{Cluster, Error, LocalServer};
+use crate::{Error, LocalServer};
 
 /// How long a request waits for the first root of a new cluster.
 const FIRST_ROOT_WAIT: Duration = Duration::from_secs(3);
@@ -54,21 +54,32 @@ pub struct CaSettings {
 }
 
 /// What a server keeps about the authority outside the replicated state.
-#[derive(Default)]
-pub(crate) struct Ca {
+pub struct Ca {
+    server: LocalServer,
     settings: CaSettings,
     /// Held from reading the authority until its replacement is stored. Each change reads the clock in it.
     changing: tokio::sync::Mutex<WallClock>,
     /// Makes the leader check the authority now.
-    pub(crate) check: Notify,
+    check: Notify,
     /// The session of the stored configuration, if that uses Vault.
     vault: Mutex<Option<Arc<vault::Vault>>>,
     limiter: limit::Limiter,
 }
 
 impl Ca {
-    pub(crate) fn new(settings: CaSettings) -> Self {
-        Ca { settings, ..Ca::default() }
+    pub(crate) fn new(server: LocalServer, settings: CaSettings) -> Self {
+        Ca {
+            server,
+            settings,
+            changing: Default::default(),
+            check: Notify::new(),
+            vault: Mutex::default(),
+            limiter: Default::default(),
+        }
+    }
+
+    pub(crate) fn check_now(&self) {
+        self.check.notify_one();
     }
 
     /// Ends the session with Vault.
@@ -77,27 +88,16 @@ impl Ca {
     }
 }
 
-impl LocalServer {
-    /// Whether the service mesh is on, which is the default.
-    #[must_use]
-    pub fn connect_enabled(&self) -> bool {
-        self.require_connect().is_ok()
-    }
-
-    /// Fails if the service mesh is off.
-    pub fn require_connect(&self) -> Result<(), Error> {
-        Ok(self.state().require_mesh()?)
-    }
-
+impl Ca {
     /// Fails if the service mesh is off. In a new cluster, waits briefly for the first root.
-    pub async fn await_ca(&self) -> Result<(), Error> {
-        self.require_connect()?;
-        if self.is_leader() {
-            self.require_level(Level::MESH).await?;
+    pub async fn await_root(&self) -> Result<(), Error> {
+        self.server.require_connect()?;
+        if self.server.is_leader() {
+            self.server.require_level(Level::MESH).await?;
         }
-        let (state, mut seen) = (self.state(), ReadSet::default());
+        let (state, mut seen) = (self.server.state(), ReadSet::default());
         if state.trust_domain(&mut seen).is_none() {
-            let registration = self.watch(&seen, &state);
+            let registration = self.server.watch(&seen, &state);
             drop(state);
             // If the root does not come, the request itself reports that.
             let _ = tokio::time::timeout(FIRST_ROOT_WAIT, registration.touched()).await;
@@ -107,18 +107,14 @@ impl LocalServer {
 
     /// The roots in this server's state. They are public, so no token is looked up.
     pub(crate) async fn ca_roots(&self, options: &ReadOptions) -> Result<QueryResult<Roots>, Error> {
-        self.await_ca().await?;
+        self.await_root().await?;
         let may: Arc<dyn Authorizer> = Arc::new(AllowAll);
-        self.read(&CaRoots {}, options, &may).await
-    }
-
-    fn ca_settings(&self) -> &CaSettings {
-        &self.parts.ca.settings
+        self.server.read(&CaRoots {}, options, &may).await
     }
 
     /// The stored configuration, or else the one that the authority will begin with.
     fn ca_config(&self) -> Config {
-        self.state().ca().config.clone().unwrap_or_else(|| self.ca_settings().initial.clone())
+        self.server.state().ca().config.clone().unwrap_or_else(|| self.settings.initial.clone())
     }
 }
 
@@ -134,21 +130,4 @@ fn refused(text: impl Into<String>) -> Error {
 
 fn unix_now() -> i64 {
     server::wall_clock().unix_seconds()
-}
-
-impl Cluster {
-    /// Call this before reading [`CaRoots`]. On a server, it does what the RPC method does for other agents.
-    pub async fn await_ca(&self) -> Result<(), Error> {
-        match self.answering_server() {
-            Some(server) => server.await_ca().await,
-            None => Ok(()),
-        }
-    }
-
-    /// The roots of any server, once their index is above `known`.
-    pub async fn roots(&self, known: Index) -> Result<QueryResult<Roots>, Error> {
-        self.await_ca().await?;
-        let options = ReadOptions::blocking(known, None, ReadMode::Stale, &mut rand::rng());
-        self.read(&CaRoots {}, &options, &(Arc::new(AllowAll) as Arc<dyn Authorizer>)).await
-    }
 }

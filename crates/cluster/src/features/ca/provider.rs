@@ -8,8 +8,8 @@ use state::ca::{Authority, Config};
 
 use super::built_in::BuiltIn;
 use super::vault::Vault;
-use super::{begins_later, refused, unix_now};
-use crate::{Error, LocalServer};
+use super::{Ca, begins_later, refused, unix_now};
+use crate::Error;
 
 pub(super) struct Provider {
     pub common: Common,
@@ -26,8 +26,8 @@ pub(super) enum Keys {
 
 impl Provider {
     /// The provider of a configuration, which need not be the stored one.
-    pub(super) async fn open(server: &LocalServer, config: &Config, stored: &Authority) -> Result<Self, Error> {
-        let is_primary = server.remote_primary().is_none();
+    pub(super) async fn open(ca: &Ca, config: &Config, stored: &Authority) -> Result<Self, Error> {
+        let is_primary = ca.server.remote_primary().is_none();
         let is_known = [settings::BUILT_IN, settings::VAULT].contains(&config.provider.as_str());
         let context = if is_known { "error configuring provider" } else { "could not initialize provider" };
         let Settings { common, provider } =
@@ -37,11 +37,11 @@ impl Provider {
                 Keys::BuiltIn(Box::new(BuiltIn::new(own, common.clone(), is_primary, stored)))
             }
             settings::Provider::Vault(own) => {
-                let session = server.parts.ca.vault.lock().clone().filter(|vault| vault.is_for(&own, &common));
+                let session = ca.vault.lock().clone().filter(|vault| vault.is_for(&own, &common));
                 let vault = match session {
                     Some(vault) => vault,
                     None => {
-                        let connected = Vault::connect(*own, common.clone(), server.ca_settings()).await;
+                        let connected = Vault::connect(*own, common.clone(), &ca.settings).await;
                         Arc::new(connected.map_err(|error| error.context(context))?)
                     }
                 };
@@ -50,15 +50,15 @@ impl Provider {
         };
         let id = SpiffeId::new(&ca::trust_domain(&config.cluster_id), Subject::Authority);
         let provider = Provider { common, id, keys };
-        if server.ca_config().config == config.config {
-            provider.keep_session(server);
+        if ca.ca_config().config == config.config {
+            provider.keep_session(ca);
         }
         Ok(provider)
     }
 
     /// Lets later requests use this provider's session with Vault, and ends any other.
-    pub(super) fn keep_session(&self, server: &LocalServer) {
-        *server.parts.ca.vault.lock() = match &self.keys {
+    pub(super) fn keep_session(&self, ca: &Ca) {
+        *ca.vault.lock() = match &self.keys {
             Keys::Vault(vault) => Some(Arc::clone(vault)),
             Keys::BuiltIn(_) => None,
         };

@@ -1,24 +1,26 @@
 //! When the leader checks the authority: after an election, a restore or a change in the primary datacenter, and
 //! periodically.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use state::{Index, Level};
 
+use super::Ca;
 use crate::route::follow::Follow;
-use crate::{Backoff, Error, LocalServer};
+use crate::{Backoff, Error};
 
 /// The longest time between two checks.
 const INTERVAL_MAX: Duration = Duration::from_secs(600);
 const BACKOFF: Backoff = Backoff::millis(250, 10_000);
 
-impl LocalServer {
+impl Ca {
     /// Maintains the authority until it is stopped.
-    pub(crate) async fn maintain_ca(self) {
-        if !self.connect_enabled() {
+    pub(crate) async fn maintain_ca(self: Arc<Self>) {
+        if !self.server.connect_enabled() {
             return;
         }
-        while self.state().level() < Level::MESH {
+        while self.server.state().level() < Level::MESH {
             tokio::time::sleep(BACKOFF.min).await;
         }
         let (mut follow, mut interval) = (Follow::new(BACKOFF).pausing(BACKOFF.min), INTERVAL_MAX);
@@ -34,12 +36,12 @@ impl LocalServer {
     }
 
     /// Checks at once if `known` is zero. Returns the index of the primary datacenter's roots, and the next interval.
-    async fn check_ca_when_due(&self, known: Index, interval: Duration) -> Result<(Index, Duration), Error> {
+    async fn check_ca_when_due(self: &Arc<Self>, known: Index, interval: Duration) -> Result<(Index, Duration), Error> {
         if !known.is_zero() {
             tokio::select! {
                 () = tokio::time::sleep(interval) => {}
-                () = self.parts.ca.check.notified() => {}
-                _ = self.primary_roots(known), if self.remote_primary().is_some() => {}
+                () = self.check.notified() => {}
+                _ = self.primary_roots(known), if self.server.remote_primary().is_some() => {}
             }
         }
         let primary = self.primary_roots(Index(0)).await?;

@@ -49,8 +49,8 @@ const BEAT_ATTEMPTS: u32 = 250;
 const BEAT_PAUSE: Duration = Duration::from_millis(20);
 
 /// A server's part.
-#[derive(Default)]
-pub(crate) struct External {
+pub struct External {
+    server: LocalServer,
     /// `None` unless it leads. The number tells one board from the next.
     board: Mutex<Option<(u32, Board)>>,
     /// Notified by each call of an agent.
@@ -60,6 +60,10 @@ pub(crate) struct External {
 }
 
 impl External {
+    pub(crate) fn new(server: LocalServer) -> Self {
+        External { server, board: Mutex::default(), called: Notify::new(), esm_service: OnceLock::new() }
+    }
+
     pub(crate) fn forget(&self) {
         if self.board.lock().take().is_some_and(|(_, board)| board.checkers() > 0) {
             measure(0, 0);
@@ -90,41 +94,42 @@ fn list(state: &State, esm: &str) -> (BTreeMap<Key, Arc<HealthCheck>>, bool) {
     (all.into_iter().map(|(check, _)| (key_of(&check), check)).collect(), has_esm)
 }
 
-impl LocalServer {
+impl External {
     /// Names the service of consul-esm. Call it once.
     pub fn yield_checks_to(&self, service: &str) {
-        self.parts.external.esm_service.get_or_init(|| service.to_owned());
+        self.esm_service.get_or_init(|| service.to_owned());
     }
 
     fn esm_service(&self) -> String {
-        self.parts.external.esm_service.get().cloned().unwrap_or_default()
+        self.esm_service.get().cloned().unwrap_or_default()
     }
 
     /// The state is taken under the lock, so it has every write that the board knows to have ended.
     fn with_board<T>(&self, work: impl FnOnce(&mut Board, &State, Instant) -> T) -> Result<(u32, T), Error> {
-        let mut board = self.parts.external.board.lock();
+        let mut board = self.board.lock();
         let (number, board) = board.as_mut().ok_or(Error::NoLeader)?;
-        Ok((*number, work(board, &self.state(), Instant::now())))
+        Ok((*number, work(board, &self.server.state(), Instant::now())))
     }
 
     /// Runs until it is stopped.
-    pub(crate) async fn direct_external_checks(self) {
-        self.across_restores(|_| async {
-            let number = rand::random();
-            *self.parts.external.board.lock() = Some((number, Board::new(Instant::now(), number)));
-            loop {
-                self.parts.external.called.notified().await;
-                tokio::select! {
-                    () = self.keep_schedule() => {}
-                    () = self.follow_catalog() => {}
+    pub(crate) async fn direct_external_checks(self: Arc<Self>) {
+        self.server
+            .across_restores(|_| async {
+                let number = rand::random();
+                *self.board.lock() = Some((number, Board::new(Instant::now(), number)));
+                loop {
+                    self.called.notified().await;
+                    tokio::select! {
+                        () = self.keep_schedule() => {}
+                        () = self.follow_catalog() => {}
+                    }
                 }
-            }
-        })
-        .await;
+            })
+            .await;
     }
 
     /// Returns when all agents were gone, even if one has returned since. The checks must then be listed again.
-    async fn keep_schedule(&self) {
+    async fn keep_schedule(self: &Arc<Self>) {
         let (mut last_count, mut first_staffing) = (0, None);
         let tick = |board: &mut Board, state: &State, now| {
             (board.tick(state, now), board.checkers(), board.checks(), board.staffed_since())
@@ -152,8 +157,8 @@ impl LocalServer {
                 sleep(TICK).await;
                 continue;
             }
-            let (state, began) = (self.state(), Instant::now());
-            let changes = self.watch(&topics, &state);
+            let (state, began) = (self.server.state(), Instant::now());
+            let changes = self.server.watch(&topics, &state);
             let esm = self.esm_service();
             if let Ok((listed, has_esm)) = tokio::task::spawn_blocking(move || list(&state, &esm)).await {
                 let _ = self.with_board(|board, state, now| board.follow(listed, state, now));
@@ -170,10 +175,10 @@ impl LocalServer {
 
     /// Returns whether the check was unchanged, so that the write has taken effect. Run it as a task, so that the board
     /// learns of its end.
-    async fn store(self, board_number: u32, Write { key, ops }: Write) -> Result<bool, Error> {
+    async fn store(self: Arc<Self>, board_number: u32, Write { key, ops }: Write) -> Result<bool, Error> {
         let removed = ops.iter().find_map(|op| op.service.as_ref()).map(|op| op.service.id.clone());
-        let request = TxnRequest { datacenter: self.config().datacenter.clone(), ops, stamp: None };
-        let results = self.write(Command::Txn(request), &AllowAll).await.map(|outcome| match outcome {
+        let request = TxnRequest { datacenter: self.server.config().datacenter.clone(), ops, stamp: None };
+        let results = self.server.write(Command::Txn(request), &AllowAll).await.map(|outcome| match outcome {
             Outcome::Txn(response) => response.results,
             _ => None,
         });
@@ -181,7 +186,7 @@ impl LocalServer {
         if let Some(service) = removed.filter(|_| stored.is_some()) {
             tracing::info!(target: "agent.external", node = &*key.0, service, "deregistered a service whose check was critical for too long");
         }
-        let mut board = self.parts.external.board.lock();
+        let mut board = self.board.lock();
         if let Some((_, board)) = board.as_mut().filter(|(number, _)| *number == board_number) {
             board.written(&key, stored, Instant::now());
         }
@@ -190,7 +195,7 @@ impl LocalServer {
 
     /// The checks that no agent runs, although some should.
     pub(crate) async fn unattended_checks(&self, may: &dyn Authorizer) -> UnattendedChecks {
-        let state = self.state();
+        let state = self.server.state();
         let esm = self.esm_service();
         let has_agents = self.with_board(|board, _, _| board.checkers()).is_ok_and(|(_, agents)| agents > 0);
         let left_to = (has_agents && external::has_esm(&state, &esm)).then(|| esm.clone());
@@ -234,17 +239,19 @@ impl Endpoint for FetchChecks {
         .sent_to_older_servers()
         .exempt()
         .never_audited();
+    type Part = Arc<External>;
     /// `None` if the leader has enough other agents.
     type Answer = Option<Vec<Job>>;
 
-    async fn run(mut self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Self::Answer, Error> {
+    async fn run(mut self, checks: &Arc<External>, may: &Arc<dyn Authorizer>) -> Result<Self::Answer, Error> {
+        let server = &checks.server;
         may.require(Need::write(Resource::Node(&self.node))).map_err(state::Error::from)?;
         if self.reports.len() > JOBS_MAX || server.state().node_by_name(&self.node).is_none() {
             return Err(Error::other("the agent is not in the catalog yet, or has sent too many reports"));
         }
         self.reports.iter_mut().for_each(|report| shorten(&mut report.output));
-        let (_, jobs) = server.with_board(|board, state, now| board.exchange(self, may, state, now))?;
-        server.parts.external.called.notify_one();
+        let (_, jobs) = checks.with_board(|board, state, now| board.exchange(self, may, state, now))?;
+        checks.called.notify_one();
         Ok(jobs)
     }
 }
@@ -274,13 +281,15 @@ impl Endpoint for Heartbeat {
         .only_in_curule(FEATURE)
         .sent_to_older_servers()
         .repeatable();
+    type Part = Arc<External>;
     type Answer = wire::rpc::Empty;
 
     fn object(&self) -> Option<Object> {
         Some(Object::set("check", self.check_id.clone()))
     }
 
-    async fn run(mut self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Self::Answer, Error> {
+    async fn run(mut self, checks: &Arc<External>, may: &Arc<dyn Authorizer>) -> Result<Self::Answer, Error> {
+        let server = &checks.server;
         if ![PASSING, WARNING, CRITICAL].contains(&&*self.status) {
             return Err(
                 state::Error::invalid("Invalid heartbeat: the status must be passing, warning or critical").into()
@@ -290,14 +299,14 @@ impl Endpoint for Heartbeat {
         for _ in 0..BEAT_ATTEMPTS {
             // Another leader would not know of this heartbeat.
             server.prove(ReadMode::Default).await?;
-            let (number, beat) = server.with_board(|board, state, now| {
+            let (number, beat) = checks.with_board(|board, state, now| {
                 self.check(state, &**may).map(|check| board.beat(&check, &self.status, &self.output, state, now))
             })?;
             let is_done = match beat? {
                 Beat::Nothing => true,
                 Beat::Patience => false,
                 Beat::Write(write) => {
-                    tokio::spawn(server.clone().store(number, write)).await.map_err(Error::other)??
+                    tokio::spawn(checks.clone().store(number, write)).await.map_err(Error::other)??
                 }
                 Beat::Unattended => {
                     let text =

@@ -6,10 +6,11 @@ use state::ReadSet;
 use state::consul::Version;
 use state::federation_state::server_gateways;
 
-use super::{ConsulServer, refused};
+use super::{ConsulServer, Migration, refused};
+use crate::Error;
+use crate::features::replication::{Replication, ReplicationStatus};
 use crate::route::endpoint::Endpoint as _;
-use crate::tokens::endpoint::{Allowed, AuthorizationRequest, Authorize, Replication, ReplicationStatus};
-use crate::{Error, LocalServer};
+use crate::tokens::endpoint::{Allowed, AuthorizationRequest, Authorize};
 
 /// Older versions lack some of the commands that Curule writes, and newer ones may have rules that Curule lacks.
 const SUPPORTED: std::ops::Range<Version> = Version([1, 16, 0])..Version([2, 2, 0]);
@@ -18,11 +19,11 @@ const LAG_MAX: u64 = 1000;
 const SILENCE_MAX: std::time::Duration = std::time::Duration::from_secs(3);
 const NAMES_MAX: usize = 10;
 
-impl LocalServer {
+impl Migration {
     /// The version whose rules a migration from these servers applies.
     pub(super) fn version_to_follow(&self, allows_untested: bool) -> Result<Version, Error> {
         let pool = self.pool();
-        let own = self.position().borrow().configuration.clone();
+        let own = self.server.position().borrow().configuration.clone();
         if let Some((_, name)) = pool.curule.iter().find(|(id, _)| own.peer(id).is_none()) {
             return Err(refused(format!(
                 "the Curule server {name} is not in this server's cluster. Wait for it, or stop it"
@@ -49,7 +50,7 @@ impl LocalServer {
     pub(super) fn obstacle_of(&self, server: &ConsulServer, version: Version) -> Option<String> {
         let obstacle = if server.is_enterprise {
             "runs Consul Enterprise. Curule replaces only the community edition".to_owned()
-        } else if server.has_acls != self.acls_enabled() {
+        } else if server.has_acls != self.server.acls_enabled() {
             "differs from this server in acl.enabled".to_owned()
         } else if server.version != version {
             format!("runs Consul {}, but the migration is for {version}", server.version)
@@ -61,7 +62,7 @@ impl LocalServer {
 
     /// How many committed entries the bridge lacks. `None` if it does not hear from Consul's leader.
     pub(super) fn lag(&self, journal: &Journal) -> Option<u64> {
-        let report = self.migration().report.lock();
+        let report = self.report.lock();
         let is_member = journal.configuration().members().any(|(server, _)| server.id == journal.bridge().id);
         let commit = report.contact.as_ref().filter(|_| report.silence() < Some(SILENCE_MAX))?.commit;
         Some(commit.saturating_sub(journal.commit().index).max(u64::from(!is_member))).filter(|_| commit > 0)
@@ -74,7 +75,7 @@ impl LocalServer {
 
     /// Everything that stands against a take-over now.
     pub(super) async fn blockers(&self, accepts_answers: bool) -> Result<Vec<String>, Error> {
-        let (report, state, pool) = (self.servers_report().await?, self.state(), self.pool());
+        let (report, state, pool) = (self.server.servers_report().await?, self.server.state(), self.pool());
         let Some(migration) = state.migration() else { return Ok(Vec::new()) };
         let (journal, mut blockers) = (&migration.journal, Vec::new());
         if !self.has_caught_up_with_consul(journal) {
@@ -96,7 +97,7 @@ impl LocalServer {
             // One failure during a switch could leave both without a leader.
             blockers.push("Consul has two servers. Add a third one".to_owned());
         }
-        let records = self.migration().records.lock();
+        let records = self.records.lock();
         if records.is_empty() {
             blockers.push("the records have not been compared yet".to_owned());
         }
@@ -109,7 +110,7 @@ impl LocalServer {
             blockers.extend(compared.obstacles.iter().cloned());
         }
         if !accepts_answers {
-            let (answers, hint) = (&self.migration().answers, "To go on, add -accept-differing-answers");
+            let (answers, hint) = (&self.answers, "To go on, add -accept-differing-answers");
             let differing = answers.counts().differing;
             blockers.extend((differing > 0).then(|| format!("answers differ from Consul's: {differing}. {hint}")));
             let missed = answers.unknown_methods().into_iter();
@@ -120,7 +121,7 @@ impl LocalServer {
 
     /// The blockers in the catalog, and the settings in which this server differs from Consul's.
     pub(super) async fn find_obstacles(&self, consul: &ConsulServer, token: &Secret) -> Result<Vec<String>, Error> {
-        let (state, pool, mut obstacles) = (self.state(), self.pool(), Vec::new());
+        let (state, pool, mut obstacles) = (self.server.state(), self.pool(), Vec::new());
         let mut list =
             |text: &str, names: Vec<&str>| obstacles.extend((!names.is_empty()).then(|| format!("{text}: {names:?}")));
         list(
@@ -130,17 +131,17 @@ impl LocalServer {
         let exposing = server_gateways(&state.mesh_gateways(&mut ReadSet::default()), false);
         list(
             "this server lacks connect.enable_mesh_gateway_wan_federation, but these mesh gateways expose the servers",
-            exposing.iter().filter(|_| self.gateways().is_none()).map(String::as_str).take(NAMES_MAX).collect(),
+            exposing.iter().filter(|_| self.server.gateways().is_none()).map(String::as_str).take(NAMES_MAX).collect(),
         );
         list(
             "these live nodes are missing in this server's gossip pool",
             state.live_members().filter(|name| !pool.alive.contains(*name)).take(NAMES_MAX).collect(),
         );
         let mut differs = |setting: &str| obstacles.push(format!("this server differs from Consul's in {setting}"));
-        if state.ca().config.is_some() != self.connect_enabled() {
+        if state.ca().config.is_some() != self.server.connect_enabled() {
             differs("connect.enabled");
         }
-        if !self.acls_enabled() {
+        if !self.server.acls_enabled() {
             return Ok(obstacles);
         }
         let segment = uuid::Uuid::new_v4().to_string();
@@ -152,18 +153,18 @@ impl LocalServer {
         let (probe, anonymous) =
             (Authorize { requests: ["key", "service", "event"].map(wish).into() }, Secret::default());
         let theirs: Vec<Allowed> = self.remote(consul.address, &anonymous).ask(&Authorize::SPEC, &probe).await?;
-        if probe.decide(&*self.resolve(&anonymous).await?)? != theirs {
+        if probe.decide(&*self.server.resolve(&anonymous).await?)? != theirs {
             differs("acl.default_policy");
         }
         let theirs: Replication =
             self.remote(consul.address, token).ask(&ReplicationStatus::SPEC, &ReplicationStatus {}).await?;
-        if theirs.enabled && self.remote_primary() != Some(&theirs.source_datacenter)
-            || !theirs.enabled && self.remote_primary().is_some()
+        if theirs.enabled && self.server.remote_primary() != Some(&theirs.source_datacenter)
+            || !theirs.enabled && self.server.remote_primary().is_some()
         {
             differs("primary_datacenter");
-        } else if theirs.enabled && (theirs.replication_type == "tokens") != self.keeps_tokens() {
+        } else if theirs.enabled && (theirs.replication_type == "tokens") != self.server.keeps_tokens() {
             differs("acl.enable_token_replication");
-        } else if theirs.running && self.replication_token().expose().is_empty() {
+        } else if theirs.running && self.server.replication_token().expose().is_empty() {
             differs("acl.tokens.replication");
         }
         Ok(obstacles)

@@ -24,8 +24,8 @@ use wire::archive;
 use wire::msgpack::ValueScanner;
 
 use super::driver::Event;
-use super::refused;
-use crate::{Error, LocalServer};
+use super::{Migration, refused};
+use crate::Error;
 
 /// Consul sends 64 entries of 512 KiB at most, unless its limits were raised.
 const MESSAGE_BYTES_MAX: usize = 256 << 20;
@@ -99,13 +99,13 @@ fn refused_by(error: impl ToString) -> Error {
     refused(error.to_string())
 }
 
-impl LocalServer {
+impl Migration {
     /// Serves a connection until it ends.
     pub(crate) async fn serve_consul(
         &self,
         FromConsul { first, stream }: FromConsul<BoxedStream>,
     ) -> Result<(), Error> {
-        if self.stage().is_none() {
+        if self.server.stage().is_none() {
             return Err(refused(
                 "a Consul server has added this server to its cluster. Set migrate_from_consul to move from Consul",
             ));
@@ -118,7 +118,7 @@ impl LocalServer {
             if (!is_known || self.has_lost_consul(&journal)) && journal.peers().all(|peer| peer.id != from.id) {
                 return Err(refused(format!("{:?} is not a known Consul server", from.address)));
             }
-            if journal.bridge().id != self.node_id() {
+            if journal.bridge().id != self.server.node_id() {
                 return Err(broken("another server is the bridge"));
             }
             drop(journal);
@@ -151,13 +151,19 @@ impl LocalServer {
             archive::write(&mut packed, &meta.with_size(size), &body[..], 0).map(|()| packed)
         };
         let packed = spawn_blocking(pack).await.map_err(broken)?.map_err(refused_by)?;
-        self.store_consul_archive(&packed)
+        self.server
+            .store_consul_archive(&packed)
             .await
             .map_err(|error| refused(format!("failed to store Consul's snapshot: {error}")))
     }
 
     /// `state` is the one whose journal the call was made from.
-    pub(super) async fn call_consul(self, connections: Arc<Connections>, call: Call, state: Arc<State>) -> Input {
+    pub(super) async fn call_consul(
+        self: Arc<Self>,
+        connections: Arc<Connections>,
+        call: Call,
+        state: Arc<State>,
+    ) -> Input {
         let answer = match (self.address_of_consul(&call.to), &call.question) {
             (None, _) => Answer::Failed,
             (Some(address), Question::Leader) => {
@@ -212,7 +218,7 @@ impl LocalServer {
             idle.0.lock().insert(address, connection);
             return Ok(reply);
         }
-        let stream = self.parts.client.pool.raft(address).await.map_err(broken)?;
+        let stream = self.server.client().pool.raft(address).await.map_err(broken)?;
         let mut connection = Connection { stream, buffer: BytesMut::new() };
         let reply = connection.exchange(&[&head, &body]).await?;
         idle.0.lock().insert(address, connection);

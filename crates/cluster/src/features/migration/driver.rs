@@ -14,8 +14,9 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
+use super::Migration;
 use super::connection::Connections;
-use crate::{Error, LocalServer};
+use crate::Error;
 
 const EVENTS_MAX: usize = 64;
 /// One entry of Curule's log carries about this much of Consul's.
@@ -51,11 +52,11 @@ impl Report {
 }
 
 /// Clears what only the leader knows.
-struct Leading<'a>(&'a LocalServer);
+struct Leading<'a>(&'a Migration);
 
 impl Drop for Leading<'_> {
     fn drop(&mut self) {
-        let migration = self.0.migration();
+        let migration = self.0;
         *migration.inbox.lock() = None;
         *migration.report.lock() = Report::default();
         *migration.operation.lock() = None;
@@ -63,10 +64,10 @@ impl Drop for Leading<'_> {
     }
 }
 
-impl LocalServer {
+impl Migration {
     /// Returns when the server has stopped.
-    pub(super) async fn lead_migration(&self) {
-        let mut views = self.position();
+    pub(super) async fn lead_migration(self: &Arc<Self>) {
+        let mut views = self.server.position();
         while let Ok(term) = views.wait_for(|view| view.leads_raft()).await.map(|view| view.led_term) {
             let _leading = Leading(self);
             tokio::select! {
@@ -80,19 +81,19 @@ impl LocalServer {
 
     /// Passes an event to the bridge, if it runs here.
     pub(super) async fn tell_bridge(&self, event: Event) -> Result<(), Error> {
-        let inbox = self.migration().inbox.lock().clone().ok_or(Error::NoLeader)?;
+        let inbox = self.inbox.lock().clone().ok_or(Error::NoLeader)?;
         inbox.send(event).await.map_err(|_| Error::NoLeader)
     }
 
     pub(super) fn identity(&self) -> Identity {
-        Identity { id: self.node_id().to_owned(), address: self.config().address.clone() }
+        Identity { id: self.server.node_id().to_owned(), address: self.server.config().address.clone() }
     }
 
-    async fn keep_bridge_running(&self) {
+    async fn keep_bridge_running(self: &Arc<Self>) {
         let (sender, mut events) = mpsc::channel(EVENTS_MAX);
-        *self.migration().inbox.lock() = Some(sender);
+        *self.inbox.lock() = Some(sender);
         loop {
-            if self.state().migration().is_some()
+            if self.server.state().migration().is_some()
                 && let Err(error) = self.run_bridge(&mut events).await
             {
                 tracing::debug!(target: "agent.server.migration", %error, "restarting the bridge");
@@ -101,16 +102,17 @@ impl LocalServer {
         }
     }
 
-    async fn run_bridge(&self, events: &mut mpsc::Receiver<Event>) -> Result<(), Error> {
+    async fn run_bridge(self: &Arc<Self>, events: &mut mpsc::Receiver<Event>) -> Result<(), Error> {
         let (began, connections) = (Instant::now(), Arc::new(Connections::default()));
         let mut bridge = Bridge::new(self.identity(), Duration::ZERO, rand::random());
-        let (mut inputs, mut calls, mut journal_changes) = (Inputs::default(), JoinSet::new(), self.journal_changes());
+        let (mut inputs, mut calls, mut journal_changes) =
+            (Inputs::default(), JoinSet::new(), self.server.journal_changes());
         loop {
             std::iter::from_fn(|| events.try_recv().ok()).take(EVENTS_MAX).for_each(|event| inputs.add(event));
             inputs.list.extend(std::iter::from_fn(|| calls.try_join_next()).flatten());
             journal_changes.mark_unchanged();
-            self.confirm_journal().await?;
-            let state = self.state();
+            self.server.confirm_journal().await?;
+            let state = self.server.state();
             let Some(migration) = state.migration() else { return Ok(()) };
             let Effects { changes, replies, calls: new_calls } =
                 bridge.step(began.elapsed(), &migration.journal, inputs.list.drain(..));
@@ -127,8 +129,7 @@ impl LocalServer {
             }
             drop(state);
             let progress = bridge.progress().map(|(id, progress)| (id.to_owned(), progress.clone())).collect();
-            *self.migration().report.lock() =
-                Report { began: Some(began), contact: bridge.contact().cloned(), progress };
+            *self.report.lock() = Report { began: Some(began), contact: bridge.contact().cloned(), progress };
             if !has_changes {
                 tokio::select! {
                     Some(event) = events.recv() => inputs.add(event),
@@ -151,7 +152,7 @@ impl LocalServer {
                 bytes += if let Change::Append(entry) = &change { entry.bytes() } else { 0 };
                 changes.push(change);
             }
-            self.store_step(&Step::Change { revision, changes }).await?;
+            self.server.store_step(&Step::Change { revision, changes }).await?;
             revision += 1;
         }
         if let Some(phase) = phase {

@@ -6,9 +6,9 @@ use acl::{Authorizer, Need, Resource, Secret};
 use serde::{Deserialize, Serialize};
 use state::Level;
 
-use super::Status;
+use super::{Migration, Status};
 use crate::route::endpoint::Endpoint;
-use crate::{Error, LocalServer, MethodSpec};
+use crate::{Error, MethodSpec};
 
 /// The commands of an operator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,25 +66,28 @@ impl Endpoint for MigrationRequest {
         .exempt()
         .without_token()
         .never_relayed();
+    type Part = Arc<Migration>;
     type Answer = Status;
 
-    async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Status, Error> {
-        server.migrate(self, &may.secret().cloned().unwrap_or_default()).await
+    async fn run(self, migration: &Arc<Migration>, may: &Arc<dyn Authorizer>) -> Result<Status, Error> {
+        migration.migrate(self, &may.secret().cloned().unwrap_or_default()).await
     }
 }
 
-impl LocalServer {
+impl Migration {
     /// Needs a management token.
-    pub async fn migrate(&self, request: MigrationRequest, token: &Secret) -> Result<Status, Error> {
-        let is_cut_off = self.relays() && self.has_caught_up() && self.consul_leader().is_none();
-        let may = if is_cut_off { self.authorizer(token.expose())? } else { self.resolve(token).await? };
+    pub async fn migrate(self: &Arc<Self>, request: MigrationRequest, token: &Secret) -> Result<Status, Error> {
+        let is_cut_off = self.server.relays() && self.server.has_caught_up() && self.server.consul_leader().is_none();
+        let may = if is_cut_off { self.server.authorizer(token.expose())? } else { self.server.resolve(token).await? };
         for resource in [Resource::Acl, Resource::Operator] {
             may.require(Need::write(resource)).map_err(state::Error::from)?;
         }
-        let leads = self.position().borrow().leads_raft();
+        let leads = self.server.position().borrow().leads_raft();
         if !leads {
-            let leader = self.leader().filter(|leader| !request.is_forwarded && leader.id != self.node_id());
-            let address = leader.and_then(|leader| self.address_of(&leader).parse().ok()).ok_or(Error::NoLeader)?;
+            let leader =
+                self.server.leader().filter(|leader| !request.is_forwarded && leader.id != self.server.node_id());
+            let address =
+                leader.and_then(|leader| self.server.address_of(&leader).parse().ok()).ok_or(Error::NoLeader)?;
             let request = MigrationRequest { is_forwarded: true, ..request };
             return self.remote(address, token).ask(&MigrationRequest::SPEC, &request).await;
         }

@@ -14,8 +14,8 @@ use state::{Level, State};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{ConsulServer, refused};
-use crate::{Error, LocalServer};
+use super::{ConsulServer, Migration, refused};
+use crate::Error;
 
 /// A Consul server may need this long to apply what Curule has applied.
 const HEAD_START: Duration = Duration::from_millis(500);
@@ -48,8 +48,8 @@ impl Trail {
         self.entries.last().map_or(self.start.applied().0, |entry| entry.index)
     }
 
-    fn extend(&mut self, server: &LocalServer) -> Result<(), Error> {
-        let (journal, end) = (server.journal()?, self.end());
+    fn extend(&mut self, migration: &Migration) -> Result<(), Error> {
+        let (journal, end) = (migration.journal()?, self.end());
         if journal.term_at(end).is_none() || self.bytes > COLLECTED_BYTES_MAX {
             return Err(refused("the state has changed too fast"));
         }
@@ -74,7 +74,7 @@ impl Trail {
     }
 }
 
-impl LocalServer {
+impl Migration {
     /// Keeps the result for the status. Also returns Consul's archive.
     pub(super) async fn compare_records(
         &self,
@@ -90,22 +90,22 @@ impl LocalServer {
         }
         let (mut compared, archive) =
             result.map_err(|error| refused(format!("failed to compare the records with {}: {error}", server.name)))?;
-        if self.relays() {
+        if self.server.relays() {
             compared.obstacles = self.find_obstacles(server, token).await?;
         }
         let differing = compared.comparison.differing;
         if differing > 0 {
             tracing::error!(target: "agent.server.migration", server = server.name, differing, "records differ from Consul's");
         }
-        let mut records = self.migration().records.lock();
+        let mut records = self.records.lock();
         // While Consul leads, only the comparison with its current leader counts.
-        records.retain(|_, _| !self.relays());
+        records.retain(|_, _| !self.server.relays());
         records.insert(server.name.clone(), compared.clone());
         Ok((compared, archive))
     }
 
     async fn compare_once(&self, server: &ConsulServer, token: &Secret) -> Result<(Compared, Bytes), Error> {
-        let mut trail = Trail { start: self.state(), entries: Vec::new(), bytes: 0 };
+        let mut trail = Trail { start: self.server.state(), entries: Vec::new(), bytes: 0 };
         let mut fetching = std::pin::pin!(async {
             sleep(HEAD_START).await;
             let archive = self.remote(server.address, token).whole_archive().await?;

@@ -3,7 +3,8 @@
 use bridge::{Journal, Phase};
 use serde::{Deserialize, Serialize};
 
-use crate::{Error, LocalServer};
+use super::Migration;
+use crate::Error;
 
 const ENDINGS_MAX: usize = 100;
 pub(super) const CONSUL_IS_LOST: &str = "None of the Consul servers that Curule has followed is alive, and it does not follow the \
@@ -116,12 +117,12 @@ fn next(phase: Phase, is_blocked: bool) -> &'static str {
     }
 }
 
-impl LocalServer {
+impl Migration {
     pub(super) async fn migration_status(&self) -> Result<Status, Error> {
-        let operation = self.migration().operation.lock().as_ref().map(|operation| operation.status.clone());
-        let state = self.state();
+        let operation = self.operation.lock().as_ref().map(|operation| operation.status.clone());
+        let state = self.server.state();
         let Some(migration) = state.migration() else {
-            let (phase, next) = match self.stage() {
+            let (phase, next) = match self.server.stage() {
                 Some(_) => ("waiting", "Consul leads, and Curule has no data yet. Run `migrate follow`."),
                 None => ("none", "No migration is under way."),
             };
@@ -129,11 +130,11 @@ impl LocalServer {
         };
         let (journal, phase) = (&migration.journal, migration.journal.phase());
         let blockers = if phase == Phase::Following { self.blockers(false).await? } else { Vec::new() };
-        let answers = &self.migration().answers;
+        let answers = &self.answers;
         let mut unsupported: Vec<String> =
             answers.unknown_methods().iter().map(|name| format!("RPC method {name}")).collect();
         let mut records = Vec::new();
-        for (server, compared) in self.migration().records.lock().clone() {
+        for (server, compared) in self.records.lock().clone() {
             unsupported.extend(compared.unsupported);
             records.push(RecordComparison {
                 server,
@@ -171,7 +172,7 @@ impl LocalServer {
 
     fn consul_servers(&self, journal: &Journal) -> Vec<ConsulServerStatus> {
         let (configuration, leader, report) =
-            (journal.configuration(), self.consul_leader(), self.migration().report.lock());
+            (journal.configuration(), self.server.consul_leader(), self.report.lock());
         let status = |server: &super::ConsulServer| ConsulServerStatus {
             name: server.name.clone(),
             address: server.address.to_string(),
@@ -184,7 +185,7 @@ impl LocalServer {
     }
 
     pub(super) fn endings(&self) -> Vec<String> {
-        let (state, mut endings) = (self.state(), Vec::new());
+        let (state, mut endings) = (self.server.state(), Vec::new());
         for super::ConsulServer { name, .. } in &self.pool().consul {
             let (services, sessions) = state.ending_with(name);
             endings.extend(services.iter().map(|id| format!("service {id:?} on {name}")));

@@ -3,6 +3,7 @@
 //! Consul drops fields that it does not know, and crashes on an unknown kind of config entry.
 
 use serde::Serialize;
+use server::Server;
 use state::Command;
 use state::acl::AclCommand;
 use wire::msgpack::{self, RawValue};
@@ -12,28 +13,26 @@ use crate::route::endpoint::Endpoint as _;
 use crate::rpc::versions::{Version, unknown_in_entry, unknown_to};
 use crate::rpc::{self, Fields};
 use crate::tokens::endpoint::{AuthMethodSet, RoleSet, TokenSet};
-use crate::{Error, LocalServer, MethodSpec};
+use crate::{Error, MethodSpec};
 
 /// The types of binding rules that all supported versions have.
 const BIND_TYPES: [&str; 3] = ["service", "node", "role"];
 
-impl LocalServer {
-    pub(crate) fn require_consul_support(&self, command: &Command) -> Result<(), Error> {
-        if matches!(command, Command::Kvs(_)) {
-            return Ok(());
-        }
-        let Some(version) = self.state().migration().map(|migration| migration.version) else { return Ok(()) };
-        if let Command::PreparedQuery(request) = command
-            && request.op != state::prepared_query::DELETE
-        {
-            // Consul may compile a template that fails here, and would then store it.
-            request.query.check_template()?;
-        }
-        match unknown_feature(command, Version(version.0.map(u64::cast_signed))).map_err(Error::other)? {
-            None => Ok(()),
-            Some(feature) => Err(refused(format!(
-                "Consul {version} lacks {feature}, so it is refused until the migration is finished"
-            ))),
+pub(crate) fn require_consul_support(server: &Server, command: &Command) -> Result<(), Error> {
+    if matches!(command, Command::Kvs(_)) {
+        return Ok(());
+    }
+    let Some(version) = server.state().migration().map(|migration| migration.version) else { return Ok(()) };
+    if let Command::PreparedQuery(request) = command
+        && request.op != state::prepared_query::DELETE
+    {
+        // Consul may compile a template that fails here, and would then store it.
+        request.query.check_template()?;
+    }
+    match unknown_feature(command, Version(version.0.map(u64::cast_signed))).map_err(Error::other)? {
+        None => Ok(()),
+        Some(feature) => {
+            Err(refused(format!("Consul {version} lacks {feature}, so it is refused until the migration is finished")))
         }
     }
 }

@@ -8,11 +8,11 @@ use replica::migration::Step;
 use tokio::time::{Instant, sleep};
 use wire::rpc::Empty;
 
-use super::ConsulServer;
 use super::driver::Event;
+use super::{ConsulServer, Migration};
+use crate::Error;
 use crate::features::raft::RaftRemove;
 use crate::route::endpoint::Endpoint as _;
-use crate::{Error, LocalServer};
 
 const TIDY_INTERVAL: Duration = Duration::from_secs(1);
 /// Consul's leader needs a moment to add the bridge again.
@@ -26,13 +26,13 @@ const PAUSE_FACTOR: u32 = 100;
 /// Consul's servers keep a token for their own calls under this key of the system metadata.
 const SERVER_TOKEN: &str = "server-management-token";
 
-impl LocalServer {
+impl Migration {
     pub(super) async fn keep_migration_tidy(&self) {
         let mut led_at = Instant::now();
         loop {
             sleep(TIDY_INTERVAL).await;
             let Ok(journal) = self.journal() else { continue };
-            if self.consul_leader().is_some() || journal.leads() {
+            if self.server.consul_leader().is_some() || journal.leads() {
                 led_at = Instant::now();
             }
             if let Err(error) = self.tidy(journal, led_at.elapsed()).await {
@@ -45,21 +45,22 @@ impl LocalServer {
         let pool = self.pool();
         match journal.phase() {
             Phase::Finishing if self.knows_pool() && pool.consul.iter().all(|server| !server.is_alive) => {
-                self.store_step(&Step::End).await?;
+                self.server.store_step(&Step::End).await?;
                 tracing::info!(target: "agent.server.migration", "Consul's servers have stopped: the migration is finished");
             }
             // The bridge cannot move here, and Consul's servers call only its address.
             Phase::Following | Phase::TakingOver | Phase::RollingBack
-                if journal.bridge().id != self.node_id() && !journal.leads() =>
+                if journal.bridge().id != self.server.node_id() && !journal.leads() =>
             {
-                self.hand_over(Some(&journal.bridge().id)).await?;
+                self.server.hand_over(Some(&journal.bridge().id)).await?;
             }
             // Consul may have promoted a former bridge just when that crashed, and may now need its vote.
             Phase::Following | Phase::TakingOver
                 if leaderless > LEADERLESS_MAX && journal.has_begun_take_over() && !journal.bridge_votes() =>
             {
-                let next = pool.curule.keys().find(|id| id.as_str() > self.node_id()).or(pool.curule.keys().next());
-                self.hand_over(next.map(String::as_str)).await?;
+                let next =
+                    pool.curule.keys().find(|id| id.as_str() > self.server.node_id()).or(pool.curule.keys().next());
+                self.server.hand_over(next.map(String::as_str)).await?;
             }
             Phase::Following if !journal.leads() => self.remove_surplus(&journal).await?,
             Phase::Leading | Phase::Finishing => self.add_new_server(&journal).await?,
@@ -71,7 +72,7 @@ impl LocalServer {
     /// A server that has just started may not know the pool yet.
     pub(super) fn knows_pool(&self) -> bool {
         let pool = self.pool();
-        self.state().live_members().all(|name| pool.alive.contains(name))
+        self.server.state().live_members().all(|name| pool.alive.contains(name))
     }
 
     /// Whether other servers have taken the place of all those that Curule has followed. They may have started empty.
@@ -103,7 +104,7 @@ impl LocalServer {
     }
 
     async fn add_new_server(&self, journal: &Journal) -> Result<(), Error> {
-        let Some(version) = self.state().migration().map(|migration| migration.version) else { return Ok(()) };
+        let Some(version) = self.server.state().migration().map(|migration| migration.version) else { return Ok(()) };
         for server in self.strays(journal) {
             if self.obstacle_of(&server, version).is_none() && self.can_be_fed(&server, journal).await {
                 tracing::info!(target: "agent.server.migration", server = server.name, "feeding a new Consul server");
@@ -117,15 +118,15 @@ impl LocalServer {
     /// Removes a former bridge from Consul's configuration. A bridge that has kept its vote after a failed take-over is
     /// removed too, because Consul cannot demote a server. It then adds the bridge again as a non-voter.
     async fn remove_surplus(&self, journal: &Journal) -> Result<(), Error> {
-        let own = self.position().borrow().configuration.clone();
-        let is_surplus = |id: &str, votes| if id == self.node_id() { votes } else { own.peer(id).is_some() };
+        let own = self.server.position().borrow().configuration.clone();
+        let is_surplus = |id: &str, votes| if id == self.server.node_id() { votes } else { own.peer(id).is_some() };
         let surplus = journal.configuration().members().find(|(server, votes)| is_surplus(&server.id, *votes));
-        let (Some((server, _)), Some(leader)) = (surplus, self.consul_leader()) else { return Ok(()) };
+        let (Some((server, _)), Some(leader)) = (surplus, self.server.consul_leader()) else { return Ok(()) };
         tracing::info!(target: "agent.server.migration", server = server.address, "removing a server from Consul's configuration");
         let request = RaftRemove { id: server.id, address: String::new() };
         let removed: Result<Empty, Error> =
             self.remote(leader, &self.server_token()).ask(&RaftRemove::SPEC, &request).await;
-        self.migration().reminders.send_modify(|count| *count = count.wrapping_add(1));
+        self.reminders.send_modify(|count| *count = count.wrapping_add(1));
         sleep(REMOVAL_PAUSE).await;
         removed.map(drop)
     }
@@ -138,8 +139,7 @@ impl LocalServer {
                 journal.phase() == Phase::Leading
                     || journal.phase() == Phase::Following && self.has_caught_up_with_consul(&journal)
             });
-            let is_busy =
-                self.migration().operation.lock().as_ref().is_some_and(|operation| !operation.status.has_ended);
+            let is_busy = self.operation.lock().as_ref().is_some_and(|operation| !operation.status.has_ended);
             if !is_ready || is_busy {
                 sleep(COMPARISON_INTERVALS.0).await;
                 continue;
@@ -154,6 +154,6 @@ impl LocalServer {
     }
 
     fn server_token(&self) -> Secret {
-        Secret::new(self.state().system_metadata(SERVER_TOKEN).unwrap_or_default())
+        Secret::new(self.server.state().system_metadata(SERVER_TOKEN).unwrap_or_default())
     }
 }

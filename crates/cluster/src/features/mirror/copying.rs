@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use acl::AllowAll;
-use server::{QueryResult, ReadMode, ReadOptions};
+use server::{QueryResult, ReadMode, ReadOptions, Server};
 use state::kv::mirror::{Mirroring, Progress as Step, Run, changes, commands};
 use state::kv::{Key, KeyList, KeyQuery, KvKeys, KvList, Op as Verb};
 use state::system_metadata::SystemMetadataRequest;
@@ -13,8 +13,9 @@ use state::txn::KvOp;
 use state::{Command, Index, Level, Outcome, Query as _, ReadSet};
 use tokio::time::Instant;
 
-use super::{Mirror, Progress};
+use super::{Mirror, Mirrors, Progress};
 use crate::features::freshness::{BACKOFF, WAIT, reporting, wait_for};
+use crate::features::readable::{doubt_about, require_readable};
 use crate::route::follow::{Failure, Follow};
 use crate::rpc::RpcQuery;
 use crate::rpc::versions::Version;
@@ -26,6 +27,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 const UPGRADE_INTERVAL: Duration = Duration::from_secs(600);
 
 pub(super) struct Copying<'a> {
+    mirrors: &'a Mirrors,
     server: &'a LocalServer,
     mirror: &'a Mirror,
     prefix: Key,
@@ -47,21 +49,30 @@ enum Round {
 }
 
 impl<'a> Copying<'a> {
-    pub(super) fn new(server: &'a LocalServer, mirror: &'a Mirror) -> Self {
+    pub(super) fn new(mirrors: &'a Mirrors, mirror: &'a Mirror) -> Self {
         let prefix = Key::from(mirror.prefix.as_str());
         let mirroring = Mirroring::new(prefix.clone());
-        Copying { server, mirror, prefix, mirroring, refused_at: None, last: Round::Behind, wait: WAIT }
+        Copying {
+            mirrors,
+            server: &mirrors.server,
+            mirror,
+            prefix,
+            mirroring,
+            refused_at: None,
+            last: Round::Behind,
+            wait: WAIT,
+        }
     }
 
     /// Copies until it is stopped.
     pub(super) async fn run(mut self) {
-        let (server, mirror) = (self.server, self.mirror);
-        *server.progress_of(mirror) = Progress::new(&server.state(), mirror);
+        let Copying { mirrors, server, mirror, .. } = self;
+        *mirrors.progress_of(mirror) = Progress::new(&server.state(), mirror);
         let mut follow = Follow::new(BACKOFF).pausing(PAUSE);
         loop {
             let this = &mut self;
             let round = follow.next(|known| async move { Ok((this.round(known).await?, ())) });
-            let Err(Failure { error, is_new, .. }) = reporting(round, || server.report_lag(mirror)).await else {
+            let Err(Failure { error, is_new, .. }) = reporting(round, || mirrors.report_lag(mirror)).await else {
                 continue;
             };
             if is_new {
@@ -70,10 +81,10 @@ impl<'a> Copying<'a> {
                     "failed to mirror keys"
                 );
             }
-            server.progress_of(mirror).freshness.failed(error.to_string());
+            mirrors.progress_of(mirror).freshness.failed(error.to_string());
             // The source may come back with other data under the same indexes, or with another version.
             let refused_at = self.refused_at.filter(|_| matches!(error, Error::Refused(_)));
-            self = Copying { refused_at, ..Copying::new(server, mirror) };
+            self = Copying { refused_at, ..Copying::new(mirrors, mirror) };
         }
     }
 
@@ -82,7 +93,7 @@ impl<'a> Copying<'a> {
         if self.last == Round::Listed && !known.is_zero() && self.is_list_unchanged(known).await? {
             return Ok(known);
         }
-        let source = self.server.parts.client.versions.oldest_in(&self.mirror.datacenter);
+        let source = self.server.client().versions.oldest_in(&self.mirror.datacenter);
         let is_consul = source.is_some_and(|server| server.version <= Version::FIRST_CURULE);
         if !is_consul && self.refused_at.is_none_or(|at| at.elapsed() > UPGRADE_INTERVAL) {
             match self.copy_changes().await {
@@ -126,7 +137,7 @@ impl<'a> Copying<'a> {
             return Ok(false);
         }
         let had_doubt = {
-            let mut progress = self.server.progress_of(self.mirror);
+            let mut progress = self.mirrors.progress_of(self.mirror);
             progress.freshness.answered(Instant::now(), self.wait);
             progress.has_doubt
         };
@@ -141,7 +152,7 @@ impl<'a> Copying<'a> {
         let ops = changes(&self.server.state(), &self.prefix, &[whole]);
         let deleted = ops.iter().filter(|op| op.verb == Verb::Delete);
         let deleted = deleted.map(|op| ("key", String::from_utf8_lossy(&op.dir_ent.key).into_owned())).collect();
-        self.server.require_readable(&self.mirror.datacenter, self.mirror.token.clone(), deleted).await?;
+        require_readable(self.server, &self.mirror.datacenter, self.mirror.token.clone(), deleted).await?;
         let doubt = self.doubt().await?;
         let has_written = self.write(ops).await?;
         self.last = Round::Listed;
@@ -151,7 +162,7 @@ impl<'a> Copying<'a> {
     /// Why a list may be incomplete without saying so.
     async fn doubt(&self) -> Result<Option<String>, Error> {
         let prefix = vec![("key", self.mirror.prefix.clone())];
-        self.server.doubt_about(&self.mirror.datacenter, self.mirror.token.clone(), prefix).await
+        doubt_about(self.server, &self.mirror.datacenter, self.mirror.token.clone(), prefix).await
     }
 
     /// Only the source's leader answers. Another server might be cut off, and have older values.
@@ -165,12 +176,12 @@ impl<'a> Copying<'a> {
     async fn write(&self, ops: Vec<KvOp>) -> Result<bool, Error> {
         let has_changes = !ops.is_empty();
         {
-            let mut progress = self.server.progress_of(self.mirror);
+            let mut progress = self.mirrors.progress_of(self.mirror);
             progress.freshness.answered(Instant::now(), self.wait);
             progress.is_equal &= !has_changes;
         }
         for command in commands(ops) {
-            if let Outcome::Txn(response) = self.server.parts.server.write(command, &AllowAll).await?
+            if let Outcome::Txn(response) = Server::write(self.server, command, &AllowAll).await?
                 && response.errors.is_some()
             {
                 return Err(Error::Refused(state::Error::failed("a copied key could not be written")));
@@ -183,7 +194,7 @@ impl<'a> Copying<'a> {
     async fn finish(&self, index: Index, has_written: bool, doubt: Option<String>) -> Result<(), Error> {
         let is_equal = self.last != Round::Behind;
         {
-            let mut progress = self.server.progress_of(self.mirror);
+            let mut progress = self.mirrors.progress_of(self.mirror);
             (progress.is_equal, progress.has_doubt) = (is_equal, doubt.is_some());
             progress.index = if is_equal { index } else { progress.index };
             progress.freshness.copied(Instant::now(), is_equal, doubt);
@@ -191,7 +202,7 @@ impl<'a> Copying<'a> {
         let is_due = has_written || self.mirror.stored_index(&self.server.state()).is_zero();
         if is_equal && is_due && self.server.state().level() >= Level::MESH {
             let reached = SystemMetadataRequest::set(&self.mirror.fact(), index.0.to_string());
-            self.server.parts.server.write(Command::SystemMetadata(reached), &AllowAll).await?;
+            Server::write(self.server, Command::SystemMetadata(reached), &AllowAll).await?;
         }
         Ok(())
     }

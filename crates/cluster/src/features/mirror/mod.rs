@@ -63,8 +63,8 @@ pub struct MirrorStatus {
 }
 
 /// A server's mirrors and, on the leader, their progress.
-#[derive(Debug, Default)]
-pub(crate) struct Mirrors {
+pub struct Mirrors {
+    server: LocalServer,
     mirrors: Vec<Mirror>,
     /// By prefix.
     progress: Mutex<BTreeMap<String, Progress>>,
@@ -90,76 +90,41 @@ impl Progress {
 }
 
 impl Mirrors {
-    pub(crate) fn new(mirrors: Vec<Mirror>) -> Self {
-        Mirrors { mirrors, progress: Mutex::default() }
+    pub(crate) fn new(server: LocalServer, mirrors: Vec<Mirror>) -> Self {
+        Mirrors { server, mirrors, progress: Mutex::default() }
     }
 
     pub(crate) fn forget_progress(&self) {
         self.progress.lock().clear();
     }
-
-    /// Rejects writes to mirrored keys.
-    pub(crate) fn refuse(&self, command: &Command) -> Result<(), state::Error> {
-        if self.mirrors.is_empty() {
-            return Ok(());
-        }
-        let writes = |verb: Verb| {
-            matches!(
-                verb,
-                Verb::Set | Verb::Cas | Verb::Lock | Verb::Unlock | Verb::Delete | Verb::DeleteCas | Verb::DeleteTree
-            )
-        };
-        match command {
-            Command::Kvs(request) if writes(request.op) => self.refuse_key(request.op, &request.dir_ent.key),
-            Command::Txn(request) => {
-                let kv = request.ops.iter().filter_map(|op| op.kv.as_ref()).filter(|kv| writes(kv.verb));
-                kv.into_iter().try_for_each(|kv| self.refuse_key(kv.verb, &kv.dir_ent.key))
-            }
-            Command::KeyHistory(request) if request.op == history::Verb::Rollback => {
-                self.refuse_key(if request.recurse { Verb::DeleteTree } else { Verb::Set }, &request.key)
-            }
-            _ => Ok(()),
-        }
-    }
-
-    fn refuse_key(&self, verb: Verb, key: &Key) -> Result<(), state::Error> {
-        let covers = |mirror: &&Mirror| {
-            let prefix = mirror.prefix.as_bytes();
-            // A recursive delete may cover the prefix.
-            key.starts_with(prefix) || (verb == Verb::DeleteTree && prefix.starts_with(key))
-        };
-        match self.mirrors.iter().find(covers) {
-            Some(Mirror { prefix, datacenter, .. }) => Err(state::Error::failed(format!(
-                "keys below {prefix:?} are copied from datacenter {datacenter:?}: write them there"
-            ))),
-            None => Ok(()),
-        }
-    }
 }
 
-impl LocalServer {
+impl Mirrors {
     /// Mirrors keys until it is stopped.
-    pub(crate) async fn mirror_keys(self) {
+    pub(crate) async fn mirror_keys(self: Arc<Self>) {
         let copy = |mirror| Copying::new(&self, mirror).run();
-        self.across_restores(|_| async {
-            futures_util::future::join_all(self.parts.mirrors.mirrors.iter().map(copy)).await;
-        })
-        .await;
+        self.server
+            .across_restores(|_| async {
+                futures_util::future::join_all(self.mirrors.iter().map(copy)).await;
+            })
+            .await;
     }
 
     fn progress_of(&self, mirror: &Mirror) -> MappedMutexGuard<'_, Progress> {
-        MutexGuard::map(self.parts.mirrors.progress.lock(), |progress| {
-            progress.entry(mirror.prefix.clone()).or_insert_with(|| Progress::new(&self.state(), mirror))
+        MutexGuard::map(self.progress.lock(), |progress| {
+            progress.entry(mirror.prefix.clone()).or_insert_with(|| Progress::new(&self.server.state(), mirror))
         })
     }
 
     fn verdict_on(&self, mirror: &Mirror) -> Verdict {
         let progress = self.progress_of(mirror);
-        progress.freshness.verdict(Instant::now(), progress.is_equal && progress.restored == self.state().restored())
+        progress
+            .freshness
+            .verdict(Instant::now(), progress.is_equal && progress.restored == self.server.state().restored())
     }
 
     pub(crate) fn mirror_facts(&self) -> Vec<doctor::facts::Replication> {
-        let facts = self.parts.mirrors.mirrors.iter().map(|mirror| {
+        let facts = self.mirrors.iter().map(|mirror| {
             let Verdict { lag, error, .. } = self.verdict_on(mirror);
             let (name, source) = (format!("{:?}", mirror.prefix), mirror.datacenter.clone());
             doctor::facts::Replication { name, source, is_mirror: true, lag_seconds: lag.to_std().as_secs(), error }
@@ -173,31 +138,71 @@ impl LocalServer {
     }
 }
 
+/// Rejects writes to mirrored keys.
+pub(crate) fn refuse_mirrored(mirrors: &[Mirror], command: &Command) -> Result<(), state::Error> {
+    if mirrors.is_empty() {
+        return Ok(());
+    }
+    let writes = |verb: Verb| {
+        matches!(
+            verb,
+            Verb::Set | Verb::Cas | Verb::Lock | Verb::Unlock | Verb::Delete | Verb::DeleteCas | Verb::DeleteTree
+        )
+    };
+    match command {
+        Command::Kvs(request) if writes(request.op) => refuse_key(mirrors, request.op, &request.dir_ent.key),
+        Command::Txn(request) => {
+            let kv = request.ops.iter().filter_map(|op| op.kv.as_ref()).filter(|kv| writes(kv.verb));
+            kv.into_iter().try_for_each(|kv| refuse_key(mirrors, kv.verb, &kv.dir_ent.key))
+        }
+        Command::KeyHistory(request) if request.op == history::Verb::Rollback => {
+            refuse_key(mirrors, if request.recurse { Verb::DeleteTree } else { Verb::Set }, &request.key)
+        }
+        _ => Ok(()),
+    }
+}
+
+fn refuse_key(mirrors: &[Mirror], verb: Verb, key: &Key) -> Result<(), state::Error> {
+    let covers = |mirror: &&Mirror| {
+        let prefix = mirror.prefix.as_bytes();
+        // A recursive delete may cover the prefix.
+        key.starts_with(prefix) || (verb == Verb::DeleteTree && prefix.starts_with(key))
+    };
+    match mirrors.iter().find(covers) {
+        Some(Mirror { prefix, datacenter, .. }) => Err(state::Error::failed(format!(
+            "keys below {prefix:?} are copied from datacenter {datacenter:?}: write them there"
+        ))),
+        None => Ok(()),
+    }
+}
+
 /// Lists the mirrors of this datacenter. Curule extension.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct MirrorList {}
 
 impl Endpoint for MirrorList {
     const SPEC: MethodSpec = MethodSpec::read("Curule.KVMirrors", Level::MESH);
+    type Part = Arc<Mirrors>;
     type Answer = Vec<MirrorStatus>;
 
-    async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Vec<MirrorStatus>, Error> {
+    async fn run(self, mirrors: &Arc<Mirrors>, may: &Arc<dyn Authorizer>) -> Result<Vec<MirrorStatus>, Error> {
+        let server = &mirrors.server;
         may.require(acl::Need::read(acl::Resource::Operator)).map_err(state::Error::from)?;
-        let mirrors = server.parts.mirrors.mirrors.iter().map(|mirror| {
-            let Verdict { in_sync, lag, last_contact, error } = server.verdict_on(mirror);
+        let all = mirrors.mirrors.iter().map(|mirror| {
+            let Verdict { in_sync, lag, last_contact, error } = mirrors.verdict_on(mirror);
             let keys = server.state().count_keys(mirror.prefix.as_bytes());
             MirrorStatus {
                 datacenter: mirror.datacenter.clone(),
                 prefix: mirror.prefix.clone(),
                 in_sync,
-                index: server.progress_of(mirror).index.0,
+                index: mirrors.progress_of(mirror).index.0,
                 keys,
                 lag,
                 last_contact,
                 last_error: error,
             }
         });
-        Ok(mirrors.collect())
+        Ok(all.collect())
     }
 }
 
@@ -207,15 +212,15 @@ mod tests {
     use state::Command;
     use state::kv::{Entry, KvsRequest, Op as Verb};
 
-    use super::{Mirror, Mirrors};
+    use super::{Mirror, refuse_mirrored};
 
     #[test]
     fn mirrored_keys_are_read_only() {
         let mirror = Mirror { datacenter: "dc1".into(), prefix: "a/".into(), token: Secret::default() };
-        let mirrors = Mirrors::new(vec![mirror]);
+        let mirrors = [mirror];
         let refused = |op, key: &str| {
             let dir_ent = Entry { key: key.into(), ..Entry::default() };
-            mirrors.refuse(&Command::Kvs(KvsRequest { op, dir_ent, ..KvsRequest::default() })).is_err()
+            refuse_mirrored(&mirrors, &Command::Kvs(KvsRequest { op, dir_ent, ..KvsRequest::default() })).is_err()
         };
         assert!(refused(Verb::Set, "a/x") && refused(Verb::DeleteTree, "a") && refused(Verb::DeleteTree, ""));
         assert!(!refused(Verb::Set, "b") && !refused(Verb::Set, "a") && !refused(Verb::DeleteTree, "b"));

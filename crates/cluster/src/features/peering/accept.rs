@@ -14,34 +14,35 @@ use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Request, Status, Streaming};
 
+use super::Peerings;
 use super::message::{Frame, Open, Payload, STREAM};
 use super::session::{self, Outbox, Session};
-use crate::{LocalServer, MethodSpec};
+use crate::MethodSpec;
 
 const SPEC: MethodSpec = MethodSpec::read(STREAM, Level::FIRST).without_token();
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// For the names with which a dialer describes itself.
 const REMOTE_BYTES_MAX: usize = 1024;
 
-pub(crate) fn stream_method(server: &LocalServer) -> Method {
-    let server = server.clone();
-    Method::streaming(STREAM, Port::Peering, move |request| serve(server.clone(), request))
+pub(crate) fn stream_method(peerings: &Arc<Peerings>) -> Method {
+    let peerings = Arc::clone(peerings);
+    Method::streaming(STREAM, Port::Peering, move |request| serve(Arc::clone(&peerings), request))
 }
 
-fn serve(server: LocalServer, request: Request<Streaming<Frame>>) -> Messages<Frame> {
+fn serve(peerings: Arc<Peerings>, request: Request<Streaming<Frame>>) -> Messages<Frame> {
     let (outbox, frames) = session::outbox();
     let running = AbortOnDropHandle::new(tokio::spawn(async move {
-        server.admit_grpc(&SPEC, &request)?;
-        accept(server, request.into_inner(), outbox).await
+        peerings.server.admit_grpc(&SPEC, &request)?;
+        accept(peerings, request.into_inner(), outbox).await
     }));
     // The frames end when the task does. Its error is the status of the call.
     let end = stream::once(running).filter_map(async |ended| ended.ok()?.err().map(Err));
     frames.map(Ok).chain(end).boxed()
 }
 
-async fn accept(server: LocalServer, mut incoming: Streaming<Frame>, outbox: Outbox) -> Result<(), Status> {
-    server.require_peering()?;
-    if !server.is_leader() {
+async fn accept(peerings: Arc<Peerings>, mut incoming: Streaming<Frame>, outbox: Outbox) -> Result<(), Status> {
+    peerings.require_peering()?;
+    if !peerings.server.is_leader() {
         return Err(Status::failed_precondition("cannot establish a peering stream on a follower node"));
     }
     let first = timeout(OPEN_TIMEOUT, incoming.message()).await;
@@ -49,7 +50,7 @@ async fn accept(server: LocalServer, mut incoming: Streaming<Frame>, outbox: Out
     let Some(Payload::Open(open)) = first.and_then(|frame| frame.payload) else {
         return Err(Status::invalid_argument("first message when initiating a peering must be: Open"));
     };
-    let stored = server.state().peering_by_id(&open.peering_id).filter(|peering| !peering.dials()).cloned();
+    let stored = peerings.server.state().peering_by_id(&open.peering_id).filter(|peering| !peering.dials()).cloned();
     let peering = stored.ok_or_else(|| Status::invalid_argument("initial subscription for unknown PeerID"))?;
     if !peering.is_active() {
         if peering.phase() == Phase::Deleting {
@@ -57,15 +58,15 @@ async fn accept(server: LocalServer, mut incoming: Streaming<Frame>, outbox: Out
         }
         return Err(Status::aborted("peering is marked as deleted"));
     }
-    server.check_secret(open).await?;
-    Session::new(server, Arc::clone(&peering), outbox).run(None, incoming).await
+    peerings.check_secret(open).await?;
+    Session::new(peerings, Arc::clone(&peering), outbox).run(None, incoming).await
 }
 
-impl LocalServer {
+impl Peerings {
     /// A pending secret becomes the active one.
     async fn check_secret(&self, open: Open) -> Result<(), Status> {
-        let _changing = self.parts.peerings.changing.lock().await;
-        let (state, wrong) = (self.state(), || Status::permission_denied("invalid peering stream secret"));
+        let _changing = self.changing.lock().await;
+        let (state, wrong) = (self.server.state(), || Status::permission_denied("invalid peering stream secret"));
         let stored = state.peering_by_id(&open.peering_id).zip(state.peering_secrets(&open.peering_id));
         let (peering, secrets) = stored.ok_or_else(wrong)?;
         if secrets.active().is_some_and(|active| active.matches(&open.secret)) {
@@ -78,7 +79,7 @@ impl LocalServer {
         let promotion = Some(SecretChange::Promote(SecretPair::one(&open.secret)));
         let command = PeeringCommand::write(Peering { remote, ..Peering::clone(peering) }, promotion);
         drop(state);
-        self.write(command, &AllowAll).await?;
+        self.server.write(command, &AllowAll).await?;
         Ok(())
     }
 }

@@ -15,10 +15,11 @@ use state::peering::server_name;
 use state::{Level, ReadSet, State};
 use tokio::time::sleep;
 
+use super::Peerings;
 use crate::features::ca::{Sign, begins_later, generate_key};
 use crate::route::endpoint::Endpoint;
 use crate::route::handle::{Caller, anonymous};
-use crate::{Backoff, Error, LocalServer, MethodSpec};
+use crate::{Backoff, Error, MethodSpec};
 
 /// The key in the system metadata.
 pub(super) const SERVER_SECRET: &str = "curule-server-secret";
@@ -42,13 +43,19 @@ impl Endpoint for SignForPeers {
         .without_token()
         .exempt()
         .never_relayed();
+    type Part = Arc<Peerings>;
     type Answer = IssuedCert;
 
-    async fn run(self, server: &LocalServer, _may: &Arc<dyn Authorizer>) -> Result<IssuedCert, Error> {
-        if !server.state().system_metadata(SERVER_SECRET).is_some_and(|stored| self.server_secret.matches(stored)) {
+    async fn run(self, peerings: &Arc<Peerings>, _may: &Arc<dyn Authorizer>) -> Result<IssuedCert, Error> {
+        if !peerings
+            .server
+            .state()
+            .system_metadata(SERVER_SECRET)
+            .is_some_and(|stored| self.server_secret.matches(stored))
+        {
             return Err(Error::Refused(Denied::because("only servers may call this method").into()));
         }
-        self.request.run(server, &(Arc::new(AllowAll) as Arc<dyn Authorizer>)).await
+        self.request.run(&peerings.ca, &(Arc::new(AllowAll) as Arc<dyn Authorizer>)).await
     }
 }
 
@@ -62,21 +69,21 @@ fn issuer(state: &State, seen: &mut ReadSet) -> Option<(String, String)> {
     Some((domain, state.ca().active_root()?.signing_key_id.clone()))
 }
 
-impl LocalServer {
+impl Peerings {
     /// Keeps the certificate fresh while a peer may dial. Run it on every server.
-    pub async fn renew_peering_certificate(self) -> std::convert::Infallible {
-        let Some(identity) = &self.parts.peerings.settings.identity else { return std::future::pending().await };
+    pub async fn renew_peering_certificate(self: Arc<Self>) -> std::convert::Infallible {
+        let Some(identity) = &self.settings.identity else { return std::future::pending().await };
         let mut failures = 0;
         loop {
-            let mut views = self.position();
-            drop(views.wait_for(|_| !self.relays()).await);
-            let wanted = self.until(issuer).await;
+            let mut views = self.server.position();
+            drop(views.wait_for(|_| !self.server.relays()).await);
+            let wanted = self.server.until(issuer).await;
             match self.obtain_certificate(identity, &wanted.0).await {
                 Ok(leaf) => {
                     failures = 0;
                     tokio::select! {
                         () = renewal_due(&leaf) => {}
-                        _ = self.until(|state, seen| issuer(state, seen).filter(|current| *current != wanted)) => {}
+                        _ = self.server.until(|state, seen| issuer(state, seen).filter(|current| *current != wanted)) => {}
                     }
                 }
                 Err(error) => {
@@ -90,14 +97,18 @@ impl LocalServer {
         }
     }
 
-    async fn obtain_certificate(&self, identity: &IssuedIdentity, domain: &str) -> Result<Certificate, Error> {
-        let datacenter = self.config().datacenter.clone();
+    async fn obtain_certificate(
+        self: &Arc<Self>,
+        identity: &IssuedIdentity,
+        domain: &str,
+    ) -> Result<Certificate, Error> {
+        let datacenter = self.server.config().datacenter.clone();
         let dns = vec![server_name(&datacenter, domain)];
         let names = Names { dns, ..Names::of(&SpiffeId::new(domain, Subject::Server { datacenter })) };
         let key = generate_key(KeyKind::Ec(256)).await?;
-        let server_secret = Secret::new(self.state().system_metadata(SERVER_SECRET).unwrap_or_default());
+        let server_secret = Secret::new(self.server.state().system_metadata(SERVER_SECRET).unwrap_or_default());
         let request = SignForPeers { request: Sign { csr: Csr::for_leaf(&key, &names)? }, server_secret };
-        let leaf = self.cluster_for(Caller::Task).run(&request, &anonymous()).await?;
+        let leaf = self.server.route_for(Caller::Task).run_with(Some(self), &request, &anonymous()).await?;
         identity.set(&leaf.cert_pem, key.pem().expose()).map_err(Error::other)?;
         Ok(Certificate::from_pem(&leaf.cert_pem)?)
     }

@@ -13,12 +13,11 @@ use state::{ReadSet, State};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Request, Status};
 
-use super::endpoint::{ExchangeSecret, Exchanged};
 use super::message::{Open, Payload, STREAM};
-use super::refused;
 use super::session::{self, Session};
-use crate::serve::grpc::EXCHANGE_SECRET;
-use crate::{Backoff, Error, LocalServer};
+use super::{Peerings, refused};
+use crate::rpc::peering::{EXCHANGE_SECRET, ExchangeSecret, Exchanged};
+use crate::{Backoff, Error};
 
 /// For a connection with its handshake, and again for the first answer.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -65,10 +64,10 @@ async fn in_time<T>(attempt: impl Future<Output = Result<T, Status>>) -> Result<
     timeout(ATTEMPT_TIMEOUT, attempt).await.map_err(|_| Status::deadline_exceeded("the peer has not answered"))?
 }
 
-impl LocalServer {
+impl Peerings {
     /// The local gateways if they are to be used, and then the peer's own addresses.
     fn addresses_to_dial(&self, peering: &Peering) -> Vec<String> {
-        let (state, seen) = (self.state(), &mut ReadSet::default());
+        let (state, seen) = (self.server.state(), &mut ReadSet::default());
         let gateways = if state.peers_through_gateways(seen) { state.mesh_gateways(seen) } else { Vec::new() };
         let gateways = gateways.iter().map(|gateway| gateway.socket_address(false));
         gateways.chain(peering.addresses_to_dial().iter().cloned()).collect()
@@ -104,8 +103,8 @@ impl LocalServer {
     }
 
     /// Keeps the stream of a peering connected. Returns when the peering has ended or has other terms.
-    pub(super) async fn keep_dialing(self, id: String, terms: Terms) {
-        let replaced = self.until(|state, seen| {
+    pub(super) async fn keep_dialing(self: Arc<Self>, id: String, terms: Terms) {
+        let replaced = self.server.until(|state, seen| {
             state.peerings(seen).next();
             Terms::of(state, &id).filter(|current| *current != terms)
         });
@@ -115,9 +114,9 @@ impl LocalServer {
         }
     }
 
-    async fn dial_in_rounds(&self, id: &str, terms: &Terms) {
+    async fn dial_in_rounds(self: &Arc<Self>, id: &str, terms: &Terms) {
         let (mut rounds, mut logged) = (0_u32, None);
-        let active = || self.state().peering_by_id(id).filter(|peering| peering.is_active()).cloned();
+        let active = || self.server.state().peering_by_id(id).filter(|peering| peering.is_active()).cloned();
         while let Some(peering) = active() {
             let (began, mut backoff) = (Instant::now(), BACKOFF);
             for address in self.addresses_to_dial(&peering) {
@@ -127,7 +126,7 @@ impl LocalServer {
                     backoff = FOLLOWER_BACKOFF;
                     continue;
                 }
-                self.parts.peerings.note(id, |link| link.has_failed = true);
+                self.note(id, |link| link.has_failed = true);
                 if logged.replace(status.code()) != Some(status.code()) {
                     let (peer_name, error) = (&peering.name, crate::shortened(status.message().to_owned().into()));
                     tracing::warn!(target: "agent.server.peering", peer_name, address, %error, "a peer is not connected, will retry");
@@ -140,11 +139,11 @@ impl LocalServer {
     }
 
     /// Returns `Ok` if the peering has ended.
-    async fn dial_once(&self, peering: Arc<Peering>, terms: &Terms, address: &str) -> Result<(), Status> {
+    async fn dial_once(self: &Arc<Self>, peering: Arc<Peering>, terms: &Terms, address: &str) -> Result<(), Status> {
         let channel = connect(&peering, address).await?;
         let (outbox, frames) = session::outbox();
-        let locality = self.parts.peerings.settings.locality.clone();
-        let remote = Remote { datacenter: self.config().datacenter.clone(), locality, ..Remote::default() };
+        let locality = self.settings.locality.clone();
+        let remote = Remote { datacenter: self.server.config().datacenter.clone(), locality, ..Remote::default() };
         let open =
             Open { peering_id: terms.peer_id.clone(), secret: terms.secret.expose().to_owned(), remote: Some(remote) };
         outbox.send(Payload::Open(open)).await?;

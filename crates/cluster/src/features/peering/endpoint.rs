@@ -1,12 +1,10 @@
-//! The requests that create and delete peerings. They are protobuf messages too, because Consul offers them over gRPC.
+//! The requests that create and delete peerings.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use acl::{AllowAll, Authorizer, Need, Resource, Secret};
 use go::quote;
-use prost::Message;
-use serde::{Deserialize, Serialize};
 use server::wall_clock;
 use state::catalog::StringMap;
 use state::peering::admit::{self, PEERINGS_MAX};
@@ -16,43 +14,22 @@ use state::peering::{
 use state::{Command, Level, ReadSet};
 use tokio::time::{Instant, timeout_at};
 
-use super::{random_id, refused};
+use super::{Peerings, random_id, refused};
 use crate::route::endpoint::Endpoint;
 use crate::rpc::audit::Object;
-use crate::{Error, LocalServer, MethodSpec};
+use crate::rpc::peering::{
+    Establish, ExchangeSecret, Exchanged, GenerateToken, GeneratedToken, Nothing, PeeringDelete,
+};
+use crate::{Error, MethodSpec};
 
 /// A new leader registers the servers in the catalog within this time.
 const ADDRESSES_WAIT: Duration = Duration::from_secs(2);
-
-#[derive(Clone, Copy, PartialEq, Eq, Message, Serialize, Deserialize)]
-pub struct Nothing {}
-
-#[derive(Clone, PartialEq, Eq, Message, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct GenerateToken {
-    #[prost(string, tag = "1")]
-    pub peer_name: String,
-    #[prost(string, tag = "2")]
-    pub partition: String,
-    #[prost(btree_map = "string, string", tag = "5")]
-    pub meta: StringMap,
-    /// The peer dials these instead of the servers.
-    #[prost(string, repeated, tag = "6")]
-    pub server_external_addresses: Vec<String>,
-}
-
-#[derive(Clone, PartialEq, Eq, Message, Serialize, Deserialize)]
-#[prost(skip_debug)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct GeneratedToken {
-    #[prost(string, tag = "1")]
-    pub peering_token: String,
-}
 
 impl Endpoint for GenerateToken {
     const SPEC: MethodSpec = MethodSpec::write("PeeringService.GenerateToken", Level::PEERING)
         .since_consul([1, 13, 0])
         .timed("consul.peering.generate_token");
+    type Part = Arc<Peerings>;
     type Answer = GeneratedToken;
 
     fn object(&self) -> Option<Object> {
@@ -60,22 +37,23 @@ impl Endpoint for GenerateToken {
     }
 
     /// A new token replaces an unused one. A stream that is connected stays.
-    async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<GeneratedToken, Error> {
-        server.admit_peering(&self.peer_name, &self.partition, &self.meta, &**may).await?;
+    async fn run(self, peerings: &Arc<Peerings>, may: &Arc<dyn Authorizer>) -> Result<GeneratedToken, Error> {
+        let server = &peerings.server;
+        peerings.admit_peering(&self.peer_name, &self.partition, &self.meta, &**may).await?;
         admit::addresses(&self.server_external_addresses).map_err(refused)?;
         if !server.connect_enabled() {
             return Err(refused("connect.enabled must be true on the servers to generate peering tokens"));
         }
-        if server.parts.peerings.settings.identity.is_none() {
+        if peerings.settings.identity.is_none() {
             return Err(refused("TLS for gRPC must be enabled when generating peering tokens: set ports.grpc_tls"));
         }
-        server.await_ca().await?;
+        peerings.ca.await_root().await?;
         let bundle = server.state().own_trust_bundle(&mut ReadSet::default());
         let bundle = bundle.ok_or_else(|| refused("CA has not finished initializing"))?;
-        let server_addresses = server.await_addresses(self.server_external_addresses.is_empty()).await?;
+        let server_addresses = peerings.await_addresses(self.server_external_addresses.is_empty()).await?;
 
-        let _changing = server.parts.peerings.changing.lock().await;
-        let mut peering = server.peering_to_change(&self.peer_name, false)?;
+        let _changing = peerings.changing.lock().await;
+        let mut peering = peerings.peering_to_change(&self.peer_name, false)?;
         if peering.create_index == 0 || !self.meta.is_empty() {
             peering.meta = self.meta;
         }
@@ -95,39 +73,27 @@ impl Endpoint for GenerateToken {
             remote: TokenRemote {
                 partition: "default".to_owned(),
                 datacenter,
-                locality: server.parts.peerings.settings.locality.clone(),
+                locality: peerings.settings.locality.clone(),
             },
         };
         Ok(GeneratedToken { peering_token: token.encode() })
     }
 }
 
-#[derive(Clone, PartialEq, Eq, Message, Serialize, Deserialize)]
-#[prost(skip_debug)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct Establish {
-    #[prost(string, tag = "1")]
-    pub peer_name: String,
-    #[prost(string, tag = "2")]
-    pub peering_token: String,
-    #[prost(string, tag = "3")]
-    pub partition: String,
-    #[prost(btree_map = "string, string", tag = "4")]
-    pub meta: StringMap,
-}
-
 impl Endpoint for Establish {
     const SPEC: MethodSpec = MethodSpec::write("PeeringService.Establish", Level::PEERING)
         .since_consul([1, 13, 0])
         .timed("consul.peering.establish");
+    type Part = Arc<Peerings>;
     type Answer = Nothing;
 
     fn object(&self) -> Option<Object> {
         Some(Object::new("establish", "peering", &self.peer_name))
     }
 
-    async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Nothing, Error> {
-        server.admit_peering(&self.peer_name, &self.partition, &self.meta, &**may).await?;
+    async fn run(self, peerings: &Arc<Peerings>, may: &Arc<dyn Authorizer>) -> Result<Nothing, Error> {
+        let server = &peerings.server;
+        peerings.admit_peering(&self.peer_name, &self.partition, &self.meta, &**may).await?;
         let token = Token::decode(&self.peering_token)?;
         let own = server.state().trust_domain(&mut ReadSet::default());
         if own.as_ref().is_some_and(|domain| server_name(&server.config().datacenter, domain) == token.server_name) {
@@ -140,7 +106,7 @@ impl Endpoint for Establish {
             return Err(refused(format!("the peer has this cluster's trust domain {}", quote(&domain))));
         }
         let (before, TokenRemote { partition, datacenter, locality }) =
-            (server.peering_to_change(&self.peer_name, true)?, token.remote);
+            (peerings.peering_to_change(&self.peer_name, true)?, token.remote);
         let peering = Peering {
             id: before.id.clone(),
             name: self.peer_name,
@@ -157,15 +123,15 @@ impl Endpoint for Establish {
         // Gateways learn the peer's addresses from the stored peering. Without them, a failure needs no write at all.
         let is_announced = server.state().peers_through_gateways(&mut ReadSet::default());
         if is_announced {
-            server.store_peering(peering.clone(), None).await?;
+            peerings.store_peering(peering.clone(), None).await?;
         }
-        match server.exchange_secret(&peering, &token.establishment_secret).await {
+        match peerings.exchange_secret(&peering, &token.establishment_secret).await {
             Ok(secret) => {
-                server.store_peering(peering, Some(SecretChange::Establish(SecretPair::one(&secret)))).await?
+                peerings.store_peering(peering, Some(SecretChange::Establish(SecretPair::one(&secret)))).await?
             }
             Err(error) => {
                 if is_announced {
-                    server.store_peering(if before.dials() { before } else { deleted(&peering) }, None).await?;
+                    peerings.store_peering(if before.dials() { before } else { deleted(&peering) }, None).await?;
                 }
                 return Err(error);
             }
@@ -174,30 +140,24 @@ impl Endpoint for Establish {
     }
 }
 
-/// The leader removes the imported data afterwards, and then the peering itself.
-#[derive(Clone, PartialEq, Eq, Message, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct PeeringDelete {
-    #[prost(string, tag = "1")]
-    pub name: String,
-}
-
 impl Endpoint for PeeringDelete {
     const SPEC: MethodSpec = MethodSpec::write("PeeringService.PeeringDelete", Level::PEERING)
         .since_consul([1, 13, 0])
         .repeatable()
         .timed("consul.peering.delete");
+    type Part = Arc<Peerings>;
     type Answer = Nothing;
 
     fn object(&self) -> Option<Object> {
         Some(Object::delete("peering", &self.name))
     }
 
-    async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Nothing, Error> {
-        server.permit_peering_change(&**may)?;
+    async fn run(self, peerings: &Arc<Peerings>, may: &Arc<dyn Authorizer>) -> Result<Nothing, Error> {
+        let server = &peerings.server;
+        peerings.permit_peering_change(&**may)?;
         let stored = server.state().peering(&self.name).filter(|stored| stored.phase() != Phase::Deleting).cloned();
         if let Some(stored) = stored {
-            server.store_peering(deleted(&stored), None).await?;
+            peerings.store_peering(deleted(&stored), None).await?;
         }
         Ok(Nothing {})
     }
@@ -207,33 +167,16 @@ fn deleted(peering: &Peering) -> Peering {
     Peering { phase: Phase::Deleting.into(), deleted_at: Some(wall_clock().into()), ..peering.clone() }
 }
 
-/// The dialer's request for a stream secret. The establishment secret is its only credential.
-#[derive(Clone, PartialEq, Eq, Message, Serialize, Deserialize)]
-#[prost(skip_debug)]
-#[serde(default, rename_all = "PascalCase")]
-pub(crate) struct ExchangeSecret {
-    #[prost(string, tag = "1")]
-    pub peering_id: String,
-    #[prost(string, tag = "2")]
-    pub establishment_secret: String,
-}
-
-#[derive(Clone, PartialEq, Eq, Message, Serialize, Deserialize)]
-#[prost(skip_debug)]
-#[serde(default, rename_all = "PascalCase")]
-pub(crate) struct Exchanged {
-    #[prost(string, tag = "1")]
-    pub stream_secret: String,
-}
-
 impl Endpoint for ExchangeSecret {
     const SPEC: MethodSpec = MethodSpec::write("PeerStreamService.ExchangeSecret", Level::PEERING)
         .without_token()
         .timed("consul.peering.exchange_secret");
+    type Part = Arc<Peerings>;
     type Answer = Exchanged;
 
-    async fn run(self, server: &LocalServer, _may: &Arc<dyn Authorizer>) -> Result<Exchanged, Error> {
-        server.require_peering()?;
+    async fn run(self, peerings: &Arc<Peerings>, _may: &Arc<dyn Authorizer>) -> Result<Exchanged, Error> {
+        let server = &peerings.server;
+        peerings.require_peering()?;
         let ExchangeSecret { peering_id, establishment_secret: secret } = self;
         let state = server.state();
         let is_active = state.peering_by_id(&peering_id).is_some_and(|peering| peering.is_active());
@@ -248,7 +191,7 @@ impl Endpoint for ExchangeSecret {
     }
 }
 
-impl LocalServer {
+impl Peerings {
     fn permit_peering_change(&self, may: &dyn Authorizer) -> Result<(), Error> {
         self.require_peering()?;
         Ok(may.require(Need::write(Resource::Peering)).map_err(state::Error::from)?)
@@ -262,14 +205,14 @@ impl LocalServer {
         may: &dyn Authorizer,
     ) -> Result<(), Error> {
         self.permit_peering_change(may)?;
-        crate::serve::grpc::require_default_tenant("", partition)?;
+        crate::rpc::grpc::require_default_tenant("", partition)?;
         admit::peering(name, meta)?;
-        Ok(self.require_level(Level::PEERING).await?)
+        Ok(self.server.require_level(Level::PEERING).await?)
     }
 
     /// The stored peering, or a new one.
     fn peering_to_change(&self, name: &str, dials: bool) -> Result<Peering, Error> {
-        let state = self.state();
+        let state = self.server.state();
         let obstacle = match state.peering(name) {
             Some(stored) if stored.phase() == Phase::Deleting => "it is being deleted".to_owned(),
             Some(stored) if stored.dials() == dials => return Ok(Peering::clone(stored)),
@@ -284,19 +227,19 @@ impl LocalServer {
     }
 
     async fn store_peering(&self, peering: Peering, change: Option<SecretChange>) -> Result<(), Error> {
-        let _changing = self.parts.peerings.changing.lock().await;
-        self.write(PeeringCommand::write(peering, change), &AllowAll).await.map(drop)
+        let _changing = self.changing.lock().await;
+        self.server.write(PeeringCommand::write(peering, change), &AllowAll).await.map(drop)
     }
 
     async fn await_addresses(&self, are_needed: bool) -> Result<Vec<String>, Error> {
         let deadline = Instant::now() + ADDRESSES_WAIT;
         loop {
-            let (addresses, changes) = self.look(|state, seen| state.addresses_for_peers(seen));
+            let (addresses, changes) = self.server.look(|state, seen| state.addresses_for_peers(seen));
             if !addresses.is_empty() || !are_needed {
                 return Ok(addresses);
             }
             if timeout_at(deadline, changes.touched()).await.is_err() {
-                return Err(refused(if self.state().peers_through_gateways(&mut ReadSet::default()) {
+                return Err(refused(if self.server.state().peers_through_gateways(&mut ReadSet::default()) {
                     "PeerThroughMeshGateways is on, but no mesh gateway is registered"
                 } else {
                     "no live server has ports.grpc_tls"

@@ -128,12 +128,12 @@ impl Exports<'_> {
     /// Reads a resource and watches it. `None` if the peer has this content already, or may not have it.
     fn evaluate(&mut self, mut resource: Resource) -> Option<Update> {
         self.offered.get(&resource)?;
-        let (state, mut seen) = (self.session.server.state(), ReadSet::default());
+        let (state, mut seen) = (self.session.peerings.server.state(), ReadSet::default());
         if matches!(resource, Resource::Service(_) | Resource::Proxies(_)) && state.exports_version() != self.version {
             self.due.push_front(std::mem::replace(&mut resource, Resource::List));
         }
         let content = self.read(&resource, &state, &mut seen);
-        let (changes, touched) = (self.session.server.watch(&seen, &state), resource.clone());
+        let (changes, touched) = (self.session.peerings.server.watch(&seen, &state), resource.clone());
         let (watch, handle) = abortable(
             async move {
                 changes.touched().await;
@@ -159,7 +159,7 @@ impl Exports<'_> {
     }
 
     fn read(&mut self, resource: &Resource, state: &State, seen: &mut ReadSet) -> Option<Vec<u8>> {
-        let (peer, datacenter) = (&self.session.peering.name, &self.session.server.config().datacenter);
+        let (peer, datacenter) = (&self.session.peering.name, &self.session.peerings.server.config().datacenter);
         Some(match resource {
             Resource::List => {
                 self.follow_list(state.exported_to(peer, seen).into_iter().map(str::to_owned).collect());

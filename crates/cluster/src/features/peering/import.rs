@@ -15,9 +15,10 @@ use state::catalog::CheckServiceNode;
 use state::peering::admit::{self, INSTANCES_MAX};
 use state::peering::{BundleWrite, PROXY_SUFFIX, Peering, PeeringCommand};
 
+use super::Peerings;
 use super::message::{Instances, Kind, Texts, UPSERT, Update, decode_instance};
 use super::session::Session;
-use crate::{Error, LocalServer};
+use crate::Error;
 
 /// Commands that are proposed together, so that one fsync serves them all.
 pub(super) const BATCH_MAX: usize = 64;
@@ -75,14 +76,14 @@ impl Session {
     }
 
     async fn replace_instances(&self, name: &str, rows: Vec<CheckServiceNode>) -> Result<(), Fault> {
-        let (state, peer) = (self.server.state(), &self.peering.name);
+        let (state, peer) = (self.peerings.server.state(), &self.peering.name);
         let commands = state.import_commands(peer, name, rows);
         let imports = commands.iter().filter(|command| matches!(command, Command::Peering(_))).count();
         if imports > 0 && state.imported_count(peer) + imports > INSTANCES_MAX {
             return Err(too_many());
         }
         drop(state);
-        Ok(self.server.write_in_order(commands).await?)
+        Ok(self.peerings.write_in_order(commands).await?)
     }
 
     async fn import_list(&self, names: Vec<String>) -> Result<(), Fault> {
@@ -90,7 +91,7 @@ impl Session {
             return Err(too_many());
         }
         let listed: BTreeSet<String> = names.iter().map(|name| name.to_lowercase()).collect();
-        let stored = self.server.state().imported_names(&self.peering.name);
+        let stored = self.peerings.server.state().imported_names(&self.peering.name);
         for gone in stored.into_iter().filter(|name| !listed.contains(&name.to_lowercase())) {
             self.replace_instances(&format!("{gone}{PROXY_SUFFIX}"), Vec::new()).await?;
             self.replace_instances(&gone, Vec::new()).await?;
@@ -100,8 +101,8 @@ impl Session {
     }
 
     async fn import_roots(&self, value: Bytes) -> Result<(), Fault> {
-        let _changing = self.server.parts.peerings.changing.lock().await;
-        let (state, peer) = (self.server.state(), &self.peering.name);
+        let _changing = self.peerings.changing.lock().await;
+        let (state, peer) = (self.peerings.server.state(), &self.peering.name);
         let bundle = admit::bundle(&state, peer, decode(value)?)?;
         let is_stored = state.trust_bundle(peer).is_some_and(|stored| {
             (&stored.trust_domain, &stored.root_pems, &stored.exported_partition)
@@ -111,7 +112,10 @@ impl Session {
             || state.peering(peer).is_some_and(|peering| !bundle.roots().eq(peering.peer_ca_pems.iter().cloned()))
         {
             drop(state);
-            self.server.write(Command::Peering(PeeringCommand::Bundle(BundleWrite { bundle })), &AllowAll).await?;
+            self.peerings
+                .server
+                .write(Command::Peering(PeeringCommand::Bundle(BundleWrite { bundle })), &AllowAll)
+                .await?;
         }
         Ok(())
     }
@@ -121,11 +125,11 @@ impl Session {
         if addresses.is_empty() || !self.peering.dials() {
             return Err("only the dialer takes addresses, and it needs at least one".to_owned().into());
         }
-        let _changing = self.server.parts.peerings.changing.lock().await;
-        let stored = self.server.state().peering_by_id(&self.peering.id).cloned();
+        let _changing = self.peerings.changing.lock().await;
+        let stored = self.peerings.server.state().peering_by_id(&self.peering.id).cloned();
         if let Some(stored) = stored.filter(|stored| stored.is_active() && stored.peer_server_addresses != addresses) {
             let peering = Peering { peer_server_addresses: addresses, ..Peering::clone(&stored) };
-            self.server.write(PeeringCommand::write(peering, None), &AllowAll).await?;
+            self.peerings.server.write(PeeringCommand::write(peering, None), &AllowAll).await?;
         }
         Ok(())
     }
@@ -142,13 +146,13 @@ fn too_many() -> Fault {
     Fault::Refused(format!("a peer may export at most {INSTANCES_MAX} instances"))
 }
 
-impl LocalServer {
+impl Peerings {
     pub(super) async fn write_in_order(&self, commands: Vec<Command>) -> Result<(), Error> {
         let mut commands = commands.into_iter().peekable();
         while commands.peek().is_some() {
             // Each command is proposed when its future is created.
             let writes: Vec<_> =
-                commands.by_ref().take(BATCH_MAX).map(|command| self.write(command, &AllowAll)).collect();
+                commands.by_ref().take(BATCH_MAX).map(|command| self.server.write(command, &AllowAll)).collect();
             try_join_all(writes).await?;
         }
         Ok(())

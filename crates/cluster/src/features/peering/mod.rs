@@ -31,11 +31,9 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::accept::stream_method;
 pub(crate) use self::certificate::SignForPeers;
-pub(crate) use self::endpoint::ExchangeSecret;
-pub use self::endpoint::{Establish, GenerateToken, GeneratedToken, Nothing, PeeringDelete};
-use crate::route::call::{Attempt, Request};
-use crate::rpc::{RpcQuery, unpack};
-use crate::{Cluster, Error, LocalServer};
+use super::ca::Ca;
+use crate::rpc::RpcQuery;
+use crate::{Error, LocalServer};
 
 /// The part of a server's configuration that concerns its peers.
 #[derive(Default)]
@@ -46,8 +44,9 @@ pub struct PeeringSettings {
 }
 
 /// What a server keeps about peerings outside the replicated state.
-#[derive(Default)]
-pub(crate) struct Peerings {
+pub struct Peerings {
+    server: LocalServer,
+    ca: Arc<Ca>,
     settings: PeeringSettings,
     /// By the ID of the peering. Held only to copy values in or out.
     links: Mutex<HashMap<String, Link>>,
@@ -68,8 +67,8 @@ struct Link {
 }
 
 impl Peerings {
-    pub(crate) fn new(settings: PeeringSettings) -> Self {
-        Peerings { settings, ..Peerings::default() }
+    pub(crate) fn new(server: LocalServer, ca: Arc<Ca>, settings: PeeringSettings) -> Self {
+        Peerings { server, ca, settings, links: Mutex::default(), changing: tokio::sync::Mutex::default() }
     }
 
     pub(crate) fn forget_streams(&self) {
@@ -109,19 +108,19 @@ impl PeeringQuery for PeeringList {
     }
 }
 
-impl LocalServer {
+impl Peerings {
     fn require_peering(&self) -> Result<(), Error> {
-        if self.config().limits.peering_enabled { Ok(()) } else { Err(Error::PeeringDisabled) }
+        if self.server.config().limits.peering_enabled { Ok(()) } else { Err(Error::PeeringDisabled) }
     }
 
     /// Whether a peer may dial this cluster.
     #[must_use]
     pub fn accepts_peers(&self) -> bool {
-        certificate::accepts_peers(&self.state(), &mut ReadSet::default())
+        certificate::accepts_peers(&self.server.state(), &mut ReadSet::default())
     }
 
     pub(crate) fn peering_facts(&self, state: &State, has_names: bool) -> Vec<doctor::facts::Peering> {
-        let links = self.parts.peerings.links.lock();
+        let links = self.links.lock();
         let kept = state.peerings(&mut ReadSet::default()).filter(|peering| peering.phase() != Phase::Deleting);
         let facts = kept.map(|peering| {
             let link = links.get(&peering.id);
@@ -145,29 +144,9 @@ impl LocalServer {
         may: &Arc<dyn Authorizer>,
     ) -> Result<QueryResult<Q::Answer>, Error> {
         self.require_peering()?;
-        let mut found = self.read(query, options, may).await?;
-        Q::peerings(&mut found.answer).iter_mut().for_each(|peering| self.parts.peerings.add_status(peering));
+        let mut found = self.server.read(query, options, may).await?;
+        Q::peerings(&mut found.answer).iter_mut().for_each(|peering| self.add_status(peering));
         Ok(found)
-    }
-}
-
-impl Cluster {
-    /// Reads peerings with the status of their streams. A blocking query ends only when a stored field changes.
-    pub async fn peerings<Q: PeeringQuery>(
-        &self,
-        query: &Q,
-        options: &ReadOptions,
-        may: &Arc<dyn Authorizer>,
-    ) -> Result<QueryResult<Q::Answer>, Error> {
-        let attempt = |attempt| async move {
-            match attempt {
-                Attempt::Here(server, may) => server.read_peerings(query, options, &may).await,
-                Attempt::There(remote) => {
-                    Ok(unpack(query, &remote.read(query, options).await?, options.mode)?.of::<Q>())
-                }
-            }
-        };
-        self.call(Request { spec: &Q::SPEC, may, mode: options.mode, blocks: options.blocks() }, attempt).await
     }
 }
 

@@ -18,10 +18,10 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status, Streaming};
 
-use super::Link;
 use super::import::Fault;
 use super::message::{Frame, Kind, Payload, Refusal, Request, Update};
-use crate::{LocalServer, shortened};
+use super::{Link, Peerings};
+use crate::shortened;
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 /// How long the peer may send nothing, or read nothing.
@@ -62,7 +62,7 @@ pub(super) fn ended_early() -> Status {
 }
 
 pub(super) struct Session {
-    pub server: LocalServer,
+    pub peerings: Arc<Peerings>,
     /// As it was when the stream began.
     pub peering: Arc<Peering>,
     pub outbox: Outbox,
@@ -71,18 +71,18 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub(super) fn new(server: LocalServer, peering: Arc<Peering>, outbox: Outbox) -> Self {
+    pub(super) fn new(peerings: Arc<Peerings>, peering: Arc<Peering>, outbox: Outbox) -> Self {
         let replaced = Arc::new(CancellationToken::new());
-        server.parts.peerings.note(&peering.id, |link| {
+        peerings.note(&peering.id, |link| {
             link.stream.replace(Arc::clone(&replaced)).inspect(|older| older.cancel());
             (link.has_failed, link.refusals) = (false, BTreeSet::new());
         });
-        Session { server, peering, outbox, replaced }
+        Session { peerings, peering, outbox, replaced }
     }
 
     /// Changes what is known about this stream, unless it has been replaced.
     pub(super) fn note(&self, change: impl FnOnce(&mut Link)) {
-        let mut links = self.server.parts.peerings.links.lock();
+        let mut links = self.peerings.links.lock();
         let is_own = |link: &&mut Link| link.stream.as_ref().is_some_and(|own| Arc::ptr_eq(own, &self.replaced));
         links.get_mut(&self.peering.id).filter(is_own).map(change);
     }
@@ -91,7 +91,7 @@ impl Session {
     pub(super) async fn run(self, first: Option<Frame>, mut incoming: Streaming<Frame>) -> Result<(), Status> {
         let peer_name = &self.peering.name;
         tracing::info!(target: "agent.server.peering", peer_name, "the stream of a peering is connected");
-        let ((subscribe, subscriptions), mut views) = (mpsc::channel(Kind::ALL.len()), self.server.position());
+        let ((subscribe, subscriptions), mut views) = (mpsc::channel(Kind::ALL.len()), self.peerings.server.position());
         let term = views.borrow().led_term;
         let result = tokio::select! {
             biased;
@@ -120,7 +120,7 @@ impl Session {
             state.peerings(seen).any(|peering| peering.id == self.peering.id && peering.is_active())
         };
         loop {
-            let (is_active, changes) = self.server.look(is_active);
+            let (is_active, changes) = self.peerings.server.look(is_active);
             if !is_active {
                 return self.outbox.send(Payload::Terminated(())).await;
             }
@@ -174,7 +174,7 @@ impl Session {
                 Some(Payload::Heartbeat(())) => self.note(|link| link.status.last_heartbeat = now),
                 Some(Payload::Terminated(())) => {
                     let terminate = PeeringCommand::Terminate(Named { name: self.peering.id.clone() });
-                    return Ok(self.server.write(Command::Peering(terminate), &AllowAll).await.map(drop)?);
+                    return Ok(self.peerings.server.write(Command::Peering(terminate), &AllowAll).await.map(drop)?);
                 }
                 Some(Payload::Open(_)) => return Err(Status::invalid_argument("the stream is open already")),
                 // A newer version may know more messages.

@@ -1,6 +1,7 @@
 //! The leader's task for peerings: it starts the dialers, removes what deleted peerings have left, and sets the gauges.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use metrics::gauge;
@@ -12,21 +13,20 @@ use tokio::time::sleep;
 use super::certificate::{SERVER_SECRET, accepts_peers};
 use super::dial::Terms;
 use super::import::BATCH_MAX;
-use super::random_id;
-use crate::LocalServer;
+use super::{Peerings, random_id};
 
 const GAUGE_INTERVAL: Duration = Duration::from_secs(9);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-impl LocalServer {
-    pub(crate) async fn maintain_peerings(self) {
+impl Peerings {
+    pub(crate) async fn maintain_peerings(self: Arc<Self>) {
         if self.require_peering().is_err() {
             return;
         }
         let (mut tasks, mut dialers) = (JoinSet::new(), HashMap::<String, AbortHandle>::new());
         loop {
             dialers.retain(|_, task| !task.is_finished());
-            let (commands, changes) = self.look(|state, seen| {
+            let (commands, changes) = self.server.look(|state, seen| {
                 for peering in state.peerings(seen) {
                     if let Some(terms) = Terms::of(state, &peering.id).filter(|_| !dialers.contains_key(&peering.id)) {
                         dialers.insert(
@@ -53,7 +53,7 @@ impl LocalServer {
 
     /// Also forgets the streams of peerings that are gone.
     fn report_peerings(&self, state: &State) {
-        let mut links = self.parts.peerings.links.lock();
+        let mut links = self.links.lock();
         let mut known = std::mem::take(&mut *links);
         for peering in state.peerings(&mut ReadSet::default()) {
             let link = known.remove_entry(&peering.id).filter(|_| peering.is_active());

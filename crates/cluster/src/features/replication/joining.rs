@@ -33,23 +33,21 @@ impl Signs {
     }
 }
 
-impl LocalServer {
-    #[expect(clippy::disallowed_methods, reason = "runs in a lane")]
-    async fn is_freshly_imported(&self) -> bool {
-        if self.stage().is_some() {
-            return true;
-        }
-        let Some(dir) = self.config().data_dir.clone() else { return false };
-        matches!(DATA_DIRECTORY.run(move || ImportNote::Fresh.read(&dir)).await, Ok(Some(_)))
+#[expect(clippy::disallowed_methods, reason = "runs in a lane")]
+async fn is_freshly_imported(server: &LocalServer) -> bool {
+    if server.stage().is_some() {
+        return true;
     }
+    let Some(dir) = server.config().data_dir.clone() else { return false };
+    matches!(DATA_DIRECTORY.run(move || ImportNote::Fresh.read(&dir)).await, Ok(Some(_)))
+}
 
-    /// Records that the import no longer explains where the objects of this datacenter come from.
-    #[expect(clippy::disallowed_methods, reason = "runs in a lane")]
-    pub(crate) async fn forget_import(&self) {
-        let Some(dir) = self.config().data_dir.clone() else { return };
-        if let Err(error) = DATA_DIRECTORY.run(move || ImportNote::Fresh.remove(&dir)).await {
-            tracing::warn!(target: "agent.server.replication", %error, "cannot remove the note of the import");
-        }
+/// Records that the import no longer explains where the objects of this datacenter come from.
+#[expect(clippy::disallowed_methods, reason = "runs in a lane")]
+pub(crate) async fn forget_import(server: &LocalServer) {
+    let Some(dir) = server.config().data_dir.clone() else { return };
+    if let Err(error) = DATA_DIRECTORY.run(move || ImportNote::Fresh.remove(&dir)).await {
+        tracing::warn!(target: "agent.server.replication", %error, "cannot remove the note of the import");
     }
 }
 
@@ -69,7 +67,7 @@ impl Source<'_> {
         let mut lost = Vec::new();
         let mut signs = Signs {
             never_bootstrapped: self.server.state().acl_bootstrapped().is_none(),
-            was_moved: was_restored || self.server.is_freshly_imported().await,
+            was_moved: was_restored || is_freshly_imported(self.server).await,
             has_copies: false,
         };
         for table in tables {
@@ -94,7 +92,7 @@ impl Source<'_> {
             }
         }
         let was_secondary = self.server.state().acl_follows().is_none() && signs.are_enough();
-        if !lost.is_empty() && !was_secondary && !self.server.parts.federation.settings.replaces_own {
+        if !lost.is_empty() && !was_secondary && !self.server.replaces_own() {
             return Err(refuse(format!(
                 "following datacenter {:?} would delete what only this one has: {}. Create it there first, or set \
                  acl.replace_on_join = true",

@@ -7,11 +7,13 @@
 //!
 //! Not here: how tables are compared (`state::acl::replication`).
 
+mod endpoint;
 mod joining;
 mod listing;
 mod older_primary;
 mod status;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::OptionFuture;
@@ -22,12 +24,15 @@ use state::{Command, Index, Outcome, ReadSet, Topic};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+pub use self::endpoint::{Replication, ReplicationStatus};
+pub(crate) use self::joining::forget_import;
 use self::listing::{Listing, Waiting};
-pub(crate) use self::status::Replicated;
+use self::status::Replicated;
 pub use self::status::TableStatus;
 use super::freshness::{BACKOFF, WAIT, reporting, wait_for};
 use crate::route::follow::{Failure, Follow};
 use crate::rpc::RpcQuery;
+use crate::tokens::endpoint::AuthMethods;
 use crate::{Error, LocalServer};
 
 /// A delay that batches changes made in quick succession.
@@ -35,14 +40,25 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// How many objects that cannot be copied are named. The rest are only counted.
 const PROBLEMS_MAX: usize = 3;
 
-impl LocalServer {
+/// A server's part in replication.
+pub struct Replicator {
+    server: LocalServer,
+    auth_methods: Arc<AuthMethods>,
+    pub(crate) status: Replicated,
+}
+
+impl Replicator {
+    pub(crate) fn new(server: LocalServer, auth_methods: Arc<AuthMethods>) -> Self {
+        Replicator { server, auth_methods, status: Replicated::default() }
+    }
+
     /// In a secondary datacenter, replicates until it is stopped.
-    pub(crate) async fn replicate(self) {
-        if let Some(primary) = self.remote_primary() {
-            let tables = Table::copied(self.acls_enabled(), self.keeps_tokens());
-            let source = Source { server: &self, primary, token_turn: Mutex::default() };
+    pub(crate) async fn replicate(self: Arc<Self>) {
+        if let Some(primary) = self.server.remote_primary() {
+            let tables = Table::copied(self.server.acls_enabled(), self.server.keeps_tokens());
+            let source = Source { server: &self.server, replicator: &self, primary, token_turn: Mutex::default() };
             // An archive may lack the record of following, or have revoked tokens.
-            self.across_restores(|was_restored| source.copy(&tables, was_restored)).await;
+            self.server.across_restores(|was_restored| source.copy(&tables, was_restored)).await;
         }
     }
 }
@@ -50,6 +66,7 @@ impl LocalServer {
 /// Reads from the primary datacenter with the replication token.
 struct Source<'a> {
     server: &'a LocalServer,
+    replicator: &'a Replicator,
     primary: &'a str,
     /// Deleting an auth method deletes its tokens. That must not happen between fetching a token and writing it.
     token_turn: Mutex<()>,
@@ -75,7 +92,7 @@ enum Round {
 impl Source<'_> {
     /// Copies the tables until it is stopped.
     async fn copy(&self, tables: &[Table], was_restored: bool) {
-        let status = self.server.replicated();
+        let status = &self.replicator.status;
         status.start(self.primary, tables);
         let mut failures = 0;
         while let Err(error) = self.join(tables, was_restored).await {
@@ -86,13 +103,13 @@ impl Source<'_> {
             failures += 1;
             tokio::time::sleep(BACKOFF.pause(failures, rand::random())).await;
         }
-        self.server.forget_import().await;
+        forget_import(self.server).await;
         futures_util::future::join_all(tables.iter().map(|table| self.keep_copied(*table))).await;
     }
 
     async fn keep_copied(&self, table: Table) {
         let (start, name) = (|| Follow::new(BACKOFF).pausing(PAUSE), table.name());
-        let (mut follow, mut memory, status) = (start(), Memory::default(), self.server.replicated());
+        let (mut follow, mut memory, status) = (start(), Memory::default(), &self.replicator.status);
         let is_healthy = gauge!(format!("consul.leader.replication.{name}.status"));
         loop {
             let round = follow.next(|known| self.copy_once(table, known, &mut memory));
@@ -132,7 +149,7 @@ impl Source<'_> {
         memory.methods = methods;
         memory.rows = there.rows.len();
         let doubt = if was_whole && there.index == known { None } else { self.doubt(table).await? };
-        let status = self.server.replicated();
+        let status = &self.replicator.status;
         status.listed(table, &there, doubt.as_deref(), wait_for(memory.rows), Instant::now());
         let mut problems = self.write_difference(table, &there, doubt.is_none()).await?;
         problems.extend(doubt);
@@ -163,7 +180,7 @@ impl Source<'_> {
         let objects = self.fetch(table, there, &wanted).await?;
         self.require_visible(table, &surplus).await?;
         let _naming = match table {
-            Table::AuthMethods | Table::BindingRules => Some(self.server.replicated().method_names.lock().await),
+            Table::AuthMethods | Table::BindingRules => Some(self.replicator.auth_methods.names.lock().await),
             _ => None,
         };
         let Plan { commands, mut problems } = table.plan(&self.server.state(), surplus, objects, is_whole);

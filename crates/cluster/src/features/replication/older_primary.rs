@@ -12,6 +12,7 @@ use state::intention::{IntentionList, as_entries};
 use super::Source;
 use super::listing::{Listing, Waiting};
 use crate::Error;
+use crate::features::readable::{doubt_about, require_readable};
 use crate::rpc::versions::Version;
 
 /// Older versions may still be moving their intentions into config entries, after an upgrade.
@@ -29,7 +30,7 @@ impl Source<'_> {
             Listing::whole(index, Rows::of_config_entries(&entries), entries.into_iter().map(Object::ConfigEntry))
         };
         let all = ConfigEntryListAll { kinds: KINDS.iter().map(|kind| (*kind).to_owned()).collect() };
-        let version = self.server.parts.client.versions.oldest_in(self.primary).ok_or(Error::NoPath)?.version;
+        let version = self.server.client().versions.oldest_in(self.primary).ok_or(Error::NoPath)?.version;
         if version >= INTENTIONS_MOVED_SINCE {
             return self.watch(&all, known, wait).await.map(|found| listing(found.meta.index, found.answer));
         }
@@ -79,14 +80,14 @@ impl Source<'_> {
     /// Fails if these rows may be missing from a listing only because the token cannot read them.
     pub(super) async fn require_visible(&self, table: Table, ids: &[String]) -> Result<(), Error> {
         let rows = ids.iter().filter_map(|id| table.guard(id)).collect();
-        self.server.require_readable(self.primary, self.server.replication_token(), rows).await
+        require_readable(self.server, self.primary, self.server.replication_token(), rows).await
     }
 
     /// Why a listing may be incomplete without saying so: no rule for all names lets the token read this table.
     pub(super) async fn doubt(&self, table: Table) -> Result<Option<String>, Error> {
         let all = ["service-defaults/", "service-intentions/", "jwt-provider/"];
         let rows = all.iter().filter_map(|id| table.guard(id)).collect();
-        self.server.doubt_about(self.primary, self.server.replication_token(), rows).await
+        doubt_about(self.server, self.primary, self.server.replication_token(), rows).await
     }
 }
 

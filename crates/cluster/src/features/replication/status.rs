@@ -42,8 +42,6 @@ pub struct TableStatus {
 #[derive(Debug, Default)]
 pub(crate) struct Replicated {
     inner: Mutex<Inner>,
-    /// Local and copied auth methods share their names. This is held from checking a name until it is written.
-    pub method_names: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug, Default)]

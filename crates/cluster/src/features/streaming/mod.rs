@@ -42,8 +42,8 @@ use crate::{Error, LocalServer};
 const BATCH_BYTES: usize = 256 << 10;
 
 /// Serves a subscription.
-pub(crate) fn subscribe(server: LocalServer, request: SubscribeRequest) -> Messages<Event> {
-    let begun = async move { Subscription::begin(&server, request).await };
+pub(crate) fn subscribe(server: LocalServer, feeds: Arc<Feeds>, request: SubscribeRequest) -> Messages<Event> {
+    let begun = async move { Subscription::begin(&server, &feeds, request).await };
     let events = |subscription| {
         stream::try_unfold(subscription, |mut subscription: Subscription| async {
             let event = subscription.next().await?;
@@ -106,7 +106,7 @@ fn subject(request: SubscribeRequest) -> Result<Subject, Status> {
 }
 
 impl Subscription {
-    async fn begin(server: &LocalServer, request: SubscribeRequest) -> Result<Self, Status> {
+    async fn begin(server: &LocalServer, feeds: &Feeds, request: SubscribeRequest) -> Result<Self, Status> {
         if !server.has_caught_up() {
             return Err(Error::NoLeader.into());
         }
@@ -116,7 +116,7 @@ impl Subscription {
         let (mut revisions, feed, (may, rights)) = if asked.is_empty() || asked == server.config().datacenter {
             server.fetch_token(&Secret::new(&token)).await;
             let rights = rights(server, &token)?;
-            let feed = server.parts.feeds.follow(server, &subject)?;
+            let feed = feeds.follow(server, &subject)?;
             (feed.revisions(), FeedGuard::Here(feed), rights)
         } else {
             let there = RemoteFeed { datacenter: asked, token: Secret::new(std::mem::take(&mut token)), subject };

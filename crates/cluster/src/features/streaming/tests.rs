@@ -18,7 +18,7 @@ use tonic::{Code, Status};
 use wire::time::GoTime;
 
 use super::message::{self, CheckServiceNode, Event, NamedSubject, Payload, SERVICE_HEALTH, Subject, SubscribeRequest};
-use super::subscribe;
+use super::{Feeds, subscribe};
 use crate::LocalServer;
 use crate::tests::{config, start};
 
@@ -80,7 +80,11 @@ struct View {
 
 impl View {
     async fn open(server: &LocalServer, request: &SubscribeRequest) -> View {
-        let messages = subscribe(server.clone(), request.clone());
+        View::sharing(server, Arc::default(), request).await
+    }
+
+    async fn sharing(server: &LocalServer, feeds: Arc<Feeds>, request: &SubscribeRequest) -> View {
+        let messages = subscribe(server.clone(), feeds, request.clone());
         let mut view = View { messages, index: 0, instances: BTreeMap::new() };
         if request.index > 0 {
             assert_eq!(view.event().await.unwrap().payload, Some(Payload::NewSnapshotToFollow(true)));
@@ -138,7 +142,8 @@ async fn a_subscriber_has_what_the_query_answers() {
     let server = server(None);
     put(&server, "a", "web-1", "passing").await;
     put(&server, "b", "web-1", "passing").await;
-    let mut view = View::open(&server, &request(0, "")).await;
+    let feeds = Arc::default();
+    let mut view = View::sharing(&server, Arc::clone(&feeds), &request(0, "")).await;
     assert_eq!((view.text().as_str(), view.index), ("a/web-1=passing,b/web-1=passing", index_of_web(&server)));
     put(&server, "a", "web-1", "critical").await;
     view.reach(index_of_web(&server)).await;
@@ -148,7 +153,7 @@ async fn a_subscriber_has_what_the_query_answers() {
     view.reach(index_of_web(&server)).await;
     assert_eq!(view.text(), "a/web-1=critical,c/web-2=warning");
     // A client that subscribes again gets a new snapshot.
-    let again = View::open(&server, &request(view.index, "")).await;
+    let again = View::sharing(&server, feeds, &request(view.index, "")).await;
     assert_eq!((again.text(), again.index), (view.text(), view.index));
     assert_eq!(server.registry().parked(), 3, "one feed and two tokens are watched");
     drop((view, again));
@@ -164,8 +169,9 @@ async fn a_subscriber_has_what_the_query_answers() {
 #[tokio::test]
 async fn a_slow_subscriber_is_told_the_difference_only() {
     let server = server(None);
+    let feeds = Arc::default();
     put(&server, "a", "web-1", "passing").await;
-    let mut view = View::open(&server, &request(0, "")).await;
+    let mut view = View::sharing(&server, Arc::clone(&feeds), &request(0, "")).await;
     for round in 0..50 {
         put(&server, "a", "web-1", if round % 2 == 0 { "critical" } else { "warning" }).await;
         put(&server, "b", "web-1", "passing").await;
@@ -174,7 +180,7 @@ async fn a_slow_subscriber_is_told_the_difference_only() {
     put(&server, "c", "web-1", "passing").await;
     let last = index_of_web(&server);
     // The feed has seen everything before the subscriber looks.
-    let mut late = View::open(&server, &request(0, "")).await;
+    let mut late = View::sharing(&server, Arc::clone(&feeds), &request(0, "")).await;
     late.reach(last).await;
     let mut events = 0;
     while view.index < last {
@@ -188,7 +194,8 @@ async fn a_slow_subscriber_is_told_the_difference_only() {
 #[tokio::test]
 async fn the_index_comes_with_the_last_of_many_changes() {
     let server = server(None);
-    let mut view = View::open(&server, &request(0, "")).await;
+    let feeds = Arc::default();
+    let mut view = View::sharing(&server, Arc::clone(&feeds), &request(0, "")).await;
     let before = view.index;
     let output = "x".repeat(200 << 10);
     for node in ["a", "b", "c", "d"] {
@@ -203,7 +210,7 @@ async fn the_index_comes_with_the_last_of_many_changes() {
         write(&server, Command::Register(request)).await;
     }
     let last = index_of_web(&server);
-    View::open(&server, &request(0, "")).await.reach(last).await;
+    View::sharing(&server, Arc::clone(&feeds), &request(0, "")).await.reach(last).await;
     let mut told = Vec::new();
     while view.index < last {
         let event = view.event().await.unwrap();
@@ -245,7 +252,8 @@ async fn only_a_writer_gets_the_headers_of_a_check() {
             .await;
         create_token(&server).await;
 
-        let event = timeout(TIMEOUT, subscribe(server.clone(), request(0, "secret")).next()).await.unwrap();
+        let event =
+            timeout(TIMEOUT, subscribe(server.clone(), Arc::default(), request(0, "secret")).next()).await.unwrap();
         assert!(String::from_utf8_lossy(&event.unwrap().unwrap().encode_to_vec()).contains(expected), "{access}");
     }
 }
@@ -269,7 +277,7 @@ async fn events_are_filtered_by_token_and_reset_on_acl_change() {
     assert_eq!((ended.code(), ended.message()), (Code::Aborted, "subscription closed by server, ACL change occurred"));
     assert!(view.messages.next().await.is_none());
     assert_eq!(View::open(&server, &request(0, "secret")).await.text(), "a/web-1=critical,b/web-1=critical");
-    let mut unknown = subscribe(server.clone(), request(0, "nobody's"));
+    let mut unknown = subscribe(server.clone(), Arc::default(), request(0, "nobody's"));
     assert!(unknown.next().await.unwrap().unwrap_err().message().ends_with("ACL not found"));
 }
 
@@ -304,7 +312,7 @@ async fn restore_ends_subscriptions() {
 async fn unsupported_subscriptions_are_rejected() {
     let server = server(None);
     let refused = |request: SubscribeRequest| {
-        let mut messages = subscribe(server.clone(), request);
+        let mut messages = subscribe(server.clone(), Arc::default(), request);
         async move { messages.next().await.unwrap().unwrap_err() }
     };
     let unnamed = SubscribeRequest { topic: SERVICE_HEALTH, ..SubscribeRequest::default() };
@@ -327,7 +335,7 @@ async fn an_instance_has_the_references_bytes() {
     write(&server, Command::Register(request)).await;
     let named = NamedSubject { key: "proxy".into(), ..NamedSubject::default() };
     let request = SubscribeRequest { subject: Some(Subject::Named(named)), ..request_of(SERVICE_HEALTH) };
-    let mut messages = subscribe(server.clone(), request);
+    let mut messages = subscribe(server.clone(), Arc::default(), request);
     let ours = messages.next().await.unwrap().unwrap();
     let instance = |event: Event| {
         let Some(Payload::ServiceHealth(update)) = event.payload else { panic!("{event:?}") };

@@ -15,46 +15,57 @@ mod tests;
 
 use acl::{AllowAll, Authorizer, Need, Resource};
 use doctor::facts::UnsyncedAgents;
+use parking_lot::Mutex;
 use state::Command;
 use state::txn::{Op, TxnRequest};
 use tokio::time::Instant;
 
-pub(crate) use self::inquiry::Inquiry;
+use self::inquiry::Inquiry;
 pub use self::message::{Answer, Message, OwnInstances, Question};
 use crate::LocalServer;
 
 /// How many agents `doctor` names.
 const NAMES_MAX: usize = 10;
 
-impl LocalServer {
+/// The leader's questions to such agents.
+pub struct Unsynced {
+    server: LocalServer,
+    inquiry: Mutex<Inquiry>,
+}
+
+impl Unsynced {
+    pub(crate) fn new(server: LocalServer) -> Self {
+        Unsynced { server, inquiry: Mutex::default() }
+    }
+
     /// The questions to send to this member of the gossip pool.
     #[must_use]
     pub fn question_agent(&self, node: &str, node_id: &str) -> Vec<Question> {
-        self.parts.unsynced.lock().ask(node, node_id, &self.state(), Instant::now(), rand::random)
+        self.inquiry.lock().ask(node, node_id, &self.server.state(), Instant::now(), rand::random)
     }
 
     /// Returns the write that follows from an answer. It may be dropped or fail, because the agent is asked again.
     pub fn take_answer(&self, answer: &Answer) -> Option<impl Future<Output = ()> + use<>> {
-        let ops = self.parts.unsynced.lock().take(answer, Instant::now());
-        (!ops.is_empty()).then(|| self.clone().write_added_checks(ops))
-    }
-
-    async fn write_added_checks(self, ops: Vec<Op>) {
-        let node = ops.iter().find_map(|op| op.check.as_ref()).map(|op| op.check.node.clone());
-        let instances = ops.len();
-        let request = TxnRequest { datacenter: self.config().datacenter.clone(), ops, stamp: None };
-
-        match self.write(Command::Txn(request), &AllowAll).await {
-            Ok(_) => tracing::info!(target: "agent.server", node, instances, "applied a health report from gossip"),
-            Err(error) => tracing::debug!(target: "agent.server", node, %error, "cannot apply a health report"),
-        }
+        let ops = self.inquiry.lock().take(answer, Instant::now());
+        (!ops.is_empty()).then(|| write_added_checks(self.server.clone(), ops))
     }
 
     pub(crate) fn unsynced_agents(&self, may: &dyn Authorizer) -> UnsyncedAgents {
-        let inquiry = self.parts.unsynced.lock();
+        let inquiry = self.inquiry.lock();
         let all: Vec<_> = inquiry.lagging(Instant::now()).collect();
 
         let visible = all.iter().filter(|node| may.allows(Need::read(Resource::Node(node))));
         UnsyncedAgents { count: all.len(), names: visible.take(NAMES_MAX).map(|node| (*node).to_owned()).collect() }
+    }
+}
+
+async fn write_added_checks(server: LocalServer, ops: Vec<Op>) {
+    let node = ops.iter().find_map(|op| op.check.as_ref()).map(|op| op.check.node.clone());
+    let instances = ops.len();
+    let request = TxnRequest { datacenter: server.config().datacenter.clone(), ops, stamp: None };
+
+    match server.write(Command::Txn(request), &AllowAll).await {
+        Ok(_) => tracing::info!(target: "agent.server", node, instances, "applied a health report from gossip"),
+        Err(error) => tracing::debug!(target: "agent.server", node, %error, "cannot apply a health report"),
     }
 }

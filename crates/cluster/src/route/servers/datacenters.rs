@@ -3,7 +3,7 @@
 //! Invariants: probes run in the background and in parallel, so no request waits for one dead server after another.
 //! A datacenter is probed only while a server looks unhealthy or a call is slow.
 //!
-//! Not here: server discovery (the WAN pool), and choosing a server (`route.rs`).
+//! Not here: server discovery (the WAN pool), and choosing a server (`router.rs`).
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

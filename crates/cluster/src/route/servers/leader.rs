@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use super::{PROBE_INTERVAL, Servers};
-use crate::Cluster;
+use crate::Route;
 use crate::route::router::KnownServer;
 
 /// An agent is busy while this many calls need the leader within one [`PROBE_INTERVAL`].
@@ -57,7 +57,7 @@ impl Servers {
     }
 }
 
-impl Cluster {
+impl Route {
     pub(super) async fn follow_leader(&self, servers: &Servers) {
         loop {
             servers.0.demand.busy().await;

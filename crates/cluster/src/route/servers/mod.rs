@@ -22,7 +22,7 @@ use self::leader::Demand;
 use self::order::Order;
 pub(crate) use self::strays::{Vetter, Vetting};
 use super::router::{Contact, KnownServer};
-use crate::{Cluster, rpc};
+use crate::{Route, rpc};
 
 /// A server must answer a ping within this time to become the preferred server.
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -132,18 +132,11 @@ impl Servers {
     }
 }
 
-impl Cluster {
+impl Route {
     /// Keeps a client agent on a server that responds, and spreads agents over the servers. `members` returns the size
-    /// of the gossip pool. Run it in a task that can be stopped.
-    pub async fn tend_servers(&self, members: impl Fn() -> usize) {
-        if let Some((servers, answers)) = self.servers().zip(self.client_answers()) {
-            tokio::join!(
-                self.rebalance(servers, &members),
-                self.check_doubted(servers),
-                self.follow_leader(servers),
-                answers.follow_servers(servers, &members)
-            );
-        }
+    /// of the gossip pool.
+    pub(crate) async fn tend(&self, servers: &Servers, members: impl Fn() -> usize) {
+        tokio::join!(self.rebalance(servers, members), self.check_doubted(servers), self.follow_leader(servers));
     }
 
     /// Shuffles the servers regularly. The first one in the new order that answers a ping is used from then on.

@@ -7,6 +7,7 @@
 //!
 //! Not here: the file (`agent::audit`).
 
+pub(crate) mod call;
 mod event;
 mod object;
 #[cfg(test)]
@@ -26,7 +27,7 @@ use self::event::Event;
 pub use self::event::{Operation, Protocol};
 use self::object::Reported;
 pub use self::object::{Object, QUERY_ID_BYTES_SHOWN, either, report};
-use crate::{Cluster, Error};
+use crate::Error;
 
 /// The events that may wait for the file.
 const QUEUE_MAX: usize = 16_384;
@@ -144,14 +145,6 @@ impl Drop for Recording {
             objects.iter_mut().for_each(Object::hide_possible_secret);
         }
         self.audit.offer(self.event.line(Some((&self.status, objects)), wall_clock()));
-    }
-}
-
-impl Cluster {
-    /// The audit log, if it records this protocol.
-    #[must_use]
-    pub fn audit(&self, protocol: Protocol) -> Option<&Audit> {
-        self.client.audit(protocol)
     }
 }
 

@@ -67,7 +67,7 @@ async fn an_enforced_request_runs_only_after_its_event_is_written() {
 #[test]
 fn a_gossip_key_is_not_taken_for_a_name() {
     let args = wire::msgpack::to_vec(&serde_json::json!({"Key": "a"})).unwrap();
-    let counts = [crate::Audited::NamesAndKey, crate::Audited::Names]
-        .map(|audited| crate::serve::audit::names(audited, &args).count());
+    let counts =
+        [crate::Audited::NamesAndKey, crate::Audited::Names].map(|audited| super::call::names(audited, &args).count());
     assert_eq!(counts, [1, 0]);
 }

@@ -7,7 +7,7 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
 use super::{Bucket, Exceeded, Rate};
-use crate::{Error, LocalServer, MethodSpec, RateClass};
+use crate::{Error, MethodSpec, RateClass};
 
 /// A burst may use up the allowance of this many seconds.
 const BURST_SECONDS: f64 = 10.0;
@@ -28,29 +28,25 @@ pub struct RequestLimiter {
     writes: Mutex<Bucket>,
 }
 
-impl LocalServer {
+impl RequestLimiter {
     pub(crate) fn limits_reads(&self) -> bool {
-        self.parts.request_limiter.limits.load().read_rate.is_some()
+        self.limits.load().read_rate.is_some()
     }
 
-    pub fn set_request_limits(&self, limits: RequestLimits) {
-        self.parts.request_limiter.limits.store(Arc::new(limits));
+    pub(crate) fn configure(&self, limits: RequestLimits) {
+        self.limits.store(Arc::new(limits));
     }
 
     /// Counts a request for an RPC method, or refuses it.
-    pub(crate) fn admit(&self, spec: &MethodSpec) -> Result<(), Error> {
+    pub(crate) fn admit(&self, spec: &MethodSpec, is_leader: impl Fn() -> bool) -> Result<(), Error> {
         let method = spec.name;
-        let limiter = &self.parts.request_limiter;
-        let RequestLimits { read_rate, write_rate, is_enforcing } = **limiter.limits.load();
+        let RequestLimits { read_rate, write_rate, is_enforcing } = **self.limits.load();
         if read_rate.or(write_rate).is_none() || spec.rate_class == RateClass::Exempt {
             return Ok(());
         }
         let is_write = spec.rate_class == RateClass::Write;
-        let (rate, bucket, limit_type) = if is_write {
-            (write_rate, &limiter.writes, "global/write")
-        } else {
-            (read_rate, &limiter.reads, "global/read")
-        };
+        let (rate, bucket, limit_type) =
+            if is_write { (write_rate, &self.writes, "global/write") } else { (read_rate, &self.reads, "global/read") };
         let rate = rate.map(|per_second| Rate { per_second, burst: (per_second * BURST_SECONDS).ceil() });
         if rate.is_none_or(|rate| bucket.lock().take(rate, Instant::now()).is_ok()) {
             return Ok(());
@@ -68,6 +64,6 @@ impl LocalServer {
         if !is_enforcing {
             return Ok(());
         }
-        Err(Error::RateLimited(if is_write && self.is_leader() { Exceeded::Leader } else { Exceeded::Server }))
+        Err(Error::RateLimited(if is_write && is_leader() { Exceeded::Leader } else { Exceeded::Server }))
     }
 }

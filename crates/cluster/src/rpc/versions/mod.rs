@@ -22,7 +22,7 @@ use wire::msgpack;
 
 pub(crate) use self::additions::unknown_to;
 pub use self::additions::{Addition, unknown_in_entry};
-use crate::{Arguments, Error, LocalServer, MethodSpec};
+use crate::{Arguments, Error, MethodSpec};
 
 /// A version of Consul, or the one that a Curule server is compatible with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -71,6 +71,11 @@ pub struct Advertised {
 pub struct ServerVersions(ArcSwap<BTreeMap<SocketAddr, Advertised>>);
 
 impl ServerVersions {
+    /// Whether the oldest server of some datacenter has one of these versions.
+    pub(crate) fn federates_with(&self, versions: Range<Version>) -> bool {
+        self.0.load().values().any(|server| versions.contains(&server.version))
+    }
+
     /// Replaces the known servers. A failed one counts only if no server of its datacenter is alive.
     pub fn follow(&self, servers: &[Advertised]) {
         let mut known = BTreeMap::new();
@@ -149,13 +154,6 @@ fn above_level(supported: Level, method: &MethodSpec, args: &[u8]) -> Option<(St
     }
     let needed = Command::ConfigEntry(msgpack::from_slice(args).ok()?).level();
     (needed > supported).then(|| ("this config entry".to_owned(), Since::Level { needed, supported }))
-}
-
-impl LocalServer {
-    /// Whether the oldest server of some datacenter has one of these versions.
-    pub(crate) fn federates_with(&self, versions: Range<Version>) -> bool {
-        self.parts.client.versions.0.load().values().any(|server| versions.contains(&server.version))
-    }
 }
 
 /// A feature that a server is too old for.

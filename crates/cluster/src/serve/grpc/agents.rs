@@ -1,48 +1,34 @@
-//! The methods that Consul's client agents call over gRPC on the RPC port: the server's side and the client's.
+//! The methods that Consul's client agents call over gRPC on the RPC port: their messages and answers.
+
+use std::sync::Arc;
 
 use futures_util::{StreamExt as _, stream};
-use net::grpc::{self, Messages, Method, Port};
+use net::grpc::{Messages, Method, Port};
 use prost::Message;
 use server::{QueryMeta, ReadMode, ReadOptions};
+use state::Index;
 use state::config_entry::ConfigEntryResolvedExports;
-use state::{Index, Level};
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status};
 use wire::duration::GoDuration;
 
-use super::{TOKEN, with};
+use super::with;
+use crate::Features;
 use crate::features::raft::TransferLeader;
 use crate::features::streaming;
 use crate::features::streaming::message::{Event, SubscribeRequest};
-use crate::route::call::Remote;
 use crate::route::endpoint::Endpoint;
-use crate::rpc::DeclaredQuery;
-use crate::{Error, LocalServer, MethodSpec};
+use crate::rpc::grpc::{TRANSFER_PATH, TransferLeaderRequest, TransferLeaderResponse};
+use crate::rpc::{DeclaredQuery, SUBSCRIBE};
 
-const TRANSFER_LEADER: &str = "/hashicorp.consul.internal.operator.OperatorService/TransferLeader";
 const EXPORTED_SERVICES: &str = "/hashicorp.consul.internal.configentry.ConfigEntryService/GetResolvedExportedServices";
-pub(crate) const SUBSCRIBE: MethodSpec =
-    MethodSpec::read("/subscribe.StateChangeSubscription/Subscribe", Level::FIRST).on_any_server();
-
-pub(super) fn methods(server: &LocalServer, streaming: bool) -> Vec<Method> {
+pub(super) fn methods(features: &Arc<Features>, streaming: bool) -> Vec<Method> {
     let mut methods = vec![
-        Method::unary(TRANSFER_LEADER, Port::Rpc, with(server, transfer_leader)),
-        Method::unary(EXPORTED_SERVICES, Port::Rpc, with(server, exported_services)),
+        Method::unary(TRANSFER_PATH, Port::Rpc, with(features, transfer_leader)),
+        Method::unary(EXPORTED_SERVICES, Port::Rpc, with(features, exported_services)),
     ];
-    methods.extend(streaming.then(|| Method::server_streaming(SUBSCRIBE.name, Port::Rpc, with(server, subscribe))));
+    methods.extend(streaming.then(|| Method::server_streaming(SUBSCRIBE.name, Port::Rpc, with(features, subscribe))));
     methods
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct TransferLeaderRequest {
-    #[prost(string, tag = "1")]
-    id: String,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct TransferLeaderResponse {
-    #[prost(bool, tag = "1")]
-    success: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -87,24 +73,27 @@ pub(super) fn with_meta<T>(message: T, meta: QueryMeta) -> Response<T> {
     response
 }
 
-fn subscribe(server: LocalServer, request: Request<SubscribeRequest>) -> Messages<Event> {
-    match server.on_grpc(&SUBSCRIBE, &request).0.admit(&SUBSCRIBE) {
-        Ok(()) => streaming::subscribe(server, request.into_inner()),
+fn subscribe(features: Arc<Features>, request: Request<SubscribeRequest>) -> Messages<Event> {
+    match features.on_grpc(&SUBSCRIBE, &request).0.admit(&SUBSCRIBE) {
+        Ok(()) => streaming::subscribe(features.server.clone(), Arc::clone(&features.feeds), request.into_inner()),
         Err(error) => stream::iter([Err(error.into())]).boxed(),
     }
 }
 
 async fn transfer_leader(
-    server: LocalServer,
+    features: Arc<Features>,
     request: Request<TransferLeaderRequest>,
 ) -> Result<Response<TransferLeaderResponse>, Status> {
-    let (cluster, may) = server.on_grpc(&TransferLeader::SPEC, &request);
+    let (cluster, may) = features.on_grpc(&TransferLeader::SPEC, &request);
     cluster.transfer_leadership(Some(&*request.get_ref().id).filter(|id| !id.is_empty()), &may).await?;
     Ok(Response::new(TransferLeaderResponse { success: true }))
 }
 
-async fn exported_services(server: LocalServer, request: Request<()>) -> Result<Response<ExportedServices>, Status> {
-    let (cluster, may) = server.on_grpc(&ConfigEntryResolvedExports::SPEC, &request);
+async fn exported_services(
+    features: Arc<Features>,
+    request: Request<()>,
+) -> Result<Response<ExportedServices>, Status> {
+    let (cluster, may) = features.on_grpc(&ConfigEntryResolvedExports::SPEC, &request);
     let found = cluster.read(&ConfigEntryResolvedExports {}, &read_options(&request), &may).await?;
     let services = found.answer.into_iter().map(|(service, peers)| ExportedService {
         service,
@@ -113,24 +102,9 @@ async fn exported_services(server: LocalServer, request: Request<()>) -> Result<
     Ok(with_meta(ExportedServices { services: services.collect() }, found.meta))
 }
 
-impl Remote {
-    /// Asks the leader to transfer leadership to the server with this node id, or to the most up-to-date one.
-    pub(crate) async fn transfer_leadership(&self, id: Option<&str>) -> Result<(), Error> {
-        self.client.versions.require_support(self.address, &TransferLeader::SPEC, &[])?;
-        let mut request = Request::new(TransferLeaderRequest { id: id.unwrap_or_default().to_owned() });
-        if let Some(token) = self.may.secret().and_then(|token| token.expose().parse().ok()) {
-            request.metadata_mut().insert(TOKEN, token);
-        }
-        let stream =
-            self.client.pool.grpc(self.address).await.map_err(|error| Error::Unreachable(error.to_string()))?;
-        let calling = grpc::call::<_, TransferLeaderResponse>(stream, TRANSFER_LEADER, request);
-        tokio::time::timeout(self.client.timeout(), calling).await.map_err(|_| Error::TimedOut)??;
-        Ok(())
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
     use std::time::Duration;
 
     use acl::AllowAll;
@@ -139,18 +113,18 @@ mod tests {
     use state::{Command, Index};
     use tonic::{Code, Request, Response, Status};
 
-    use super::{EXPORTED_SERVICES, ExportedServices, SUBSCRIBE, TRANSFER_LEADER, read_options};
-    use crate::LocalServer;
+    use super::{EXPORTED_SERVICES, ExportedServices, SUBSCRIBE, TRANSFER_PATH, read_options};
+    use crate::Features;
     use crate::rpc::limits::RequestLimits;
-    use crate::tests::{config, start};
+    use crate::tests::{config, start_with_features};
 
     const TRUST_BUNDLES: &str = "/hashicorp.consul.internal.peering.PeeringService/TrustBundleListByService";
 
-    async fn ask(server: &LocalServer, streaming: bool, path: &'static str) -> Result<ExportedServices, Status> {
+    async fn ask(features: &Arc<Features>, streaming: bool, path: &'static str) -> Result<ExportedServices, Status> {
         let (ours, theirs) = tokio::io::duplex(64 << 10);
         tokio::spawn(serve(
             Box::new(theirs),
-            Methods::new(server.grpc_methods(streaming)),
+            Methods::new(features.grpc_methods(streaming)),
             Port::Rpc,
             KeepAlive::DEFAULT,
         ));
@@ -159,18 +133,18 @@ mod tests {
 
     #[tokio::test]
     async fn methods_are_found_by_their_paths() {
-        let server = start(config());
+        let features = start_with_features(config());
         let json = r#"{"Kind": "exported-services", "Name": "default",
             "Services": [{"Name": "web", "Consumers": [{"Peer": "p"}]}]}"#;
         let entry = Box::new(Entry::from_tree(&serde_json::from_str(json).unwrap()).unwrap());
         let request = ConfigEntryRequest { op: Op::Upsert, datacenter: String::new(), entry };
-        server.write(Command::ConfigEntry(request), &AllowAll).await.unwrap();
-        let exported = ask(&server, false, EXPORTED_SERVICES).await.unwrap();
+        features.server.write(Command::ConfigEntry(request), &AllowAll).await.unwrap();
+        let exported = ask(&features, false, EXPORTED_SERVICES).await.unwrap();
         let [service] = &exported.services[..] else { panic!("{exported:?}") };
         assert_eq!((&*service.service, &service.consumers.as_ref().unwrap().peers[..]), ("web", &["p".to_owned()][..]));
-        let refused = ask(&server, false, TRANSFER_LEADER).await.unwrap_err();
+        let refused = ask(&features, false, TRANSFER_PATH).await.unwrap_err();
         assert_eq!(refused.message(), "cannot find peer", "it is the only server");
-        let off = ask(&server, false, SUBSCRIBE.name).await.unwrap_err();
+        let off = ask(&features, false, SUBSCRIBE.name).await.unwrap_err();
         assert_eq!(
             (off.code(), off.message()),
             (Code::Unimplemented, "unknown service subscribe.StateChangeSubscription")
@@ -179,11 +153,15 @@ mod tests {
 
     #[tokio::test]
     async fn reads_count_against_the_rate_limit() {
-        let server = start(config());
-        assert!(ask(&server, true, TRUST_BUNDLES).await.is_ok());
-        server.set_request_limits(RequestLimits { read_rate: Some(0.0), write_rate: None, is_enforcing: true });
+        let features = start_with_features(config());
+        assert!(ask(&features, true, TRUST_BUNDLES).await.is_ok());
+        features.server.set_request_limits(RequestLimits {
+            read_rate: Some(0.0),
+            write_rate: None,
+            is_enforcing: true,
+        });
         for path in [TRUST_BUNDLES, EXPORTED_SERVICES, SUBSCRIBE.name] {
-            assert_eq!(ask(&server, true, path).await.unwrap_err().code(), Code::ResourceExhausted, "{path}");
+            assert_eq!(ask(&features, true, path).await.unwrap_err().code(), Code::ResourceExhausted, "{path}");
         }
     }
 

@@ -1,5 +1,7 @@
 //! `ConnectCAService`: signs certificates and streams the roots, for programs that talk to servers without an agent.
 
+use std::sync::Arc;
+
 use acl::Secret;
 use ca::Csr;
 use futures_util::{StreamExt as _, TryFutureExt as _, stream};
@@ -10,22 +12,23 @@ use state::Index;
 use state::ca::{CaRoots, Root, Roots};
 use tonic::{Request, Response, Status};
 
-use super::{token, with};
+use super::with;
 use crate::features::ca::Sign;
 use crate::route::endpoint::Endpoint as _;
 use crate::route::follow::Follow;
 use crate::rpc::DeclaredQuery as _;
-use crate::{Backoff, Error, LocalServer};
+use crate::rpc::grpc::token;
+use crate::{Backoff, Error, Features, LocalServer};
 
 const BACKOFF: Backoff = Backoff::millis(100, 5000);
 
-pub(super) fn methods(server: &LocalServer) -> [Method; 2] {
+pub(super) fn methods(features: &Arc<Features>) -> [Method; 2] {
     [
-        Method::unary("/hashicorp.consul.connectca.ConnectCAService/Sign", Port::Public, with(server, sign)),
+        Method::unary("/hashicorp.consul.connectca.ConnectCAService/Sign", Port::Public, with(features, sign)),
         Method::server_streaming(
             "/hashicorp.consul.connectca.ConnectCAService/WatchRoots",
             Port::Public,
-            with(server, watch_roots),
+            with(features, watch_roots),
         ),
     ]
 }
@@ -98,21 +101,22 @@ fn require_connect(server: &LocalServer) -> Result<(), Status> {
     server.require_connect().map_err(|error| Status::failed_precondition(error.to_string()))
 }
 
-async fn sign(server: LocalServer, request: Request<SignRequest>) -> Result<Response<SignResponse>, Status> {
-    require_connect(&server)?;
-    let ((cluster, may), csr) = (server.on_grpc(&Sign::SPEC, &request), request.into_inner().csr);
+async fn sign(features: Arc<Features>, request: Request<SignRequest>) -> Result<Response<SignResponse>, Status> {
+    require_connect(&features.server)?;
+    let ((cluster, may), csr) = (features.on_grpc(&Sign::SPEC, &request), request.into_inner().csr);
     Csr::from_pem(&csr).map_err(|error| Status::invalid_argument(error.to_string()))?;
     Ok(Response::new(SignResponse { cert_pem: cluster.run(&Sign { csr }, &may).await?.cert_pem }))
 }
 
 /// Sends the roots, and again after each change. Any token but the anonymous one will do, as long as it exists.
-fn watch_roots(server: LocalServer, request: Request<()>) -> Messages<WatchRootsResponse> {
+fn watch_roots(features: Arc<Features>, request: Request<()>) -> Messages<WatchRootsResponse> {
     let opened = async move {
-        require_connect(&server)?;
+        require_connect(&features.server)?;
+        let server = features.server.clone();
         server.admit_grpc(&CaRoots::SPEC, &request)?;
         let token = token(&request);
         server.require_token(&token).await?;
-        server.await_ca().await?;
+        features.ca.await_root().await?;
         let watch = RootsWatch { server, token, follow: Follow::new(BACKOFF), sent: Roots::default() };
         Ok(stream::try_unfold(watch, async |mut watch| Ok(Some((watch.next().await?.into(), watch)))))
     };

@@ -12,8 +12,9 @@ use state::health::{HealthServiceNodes, PASSING};
 use state::{Index, Level};
 use tonic::{Request, Status};
 
-use super::{token, with};
+use super::with;
 use crate::route::follow::Follow;
+use crate::rpc::grpc::token;
 use crate::{Backoff, Error, LocalServer, MethodSpec};
 
 const WATCH: MethodSpec =

@@ -25,7 +25,7 @@ async fn with_http_intentions() -> Dispatcher {
             {"Name": "api", "Permissions": [rule]}, {"Name": "web", "Peer": "other", "Action": "allow"}]}),
     ] {
         let request = ConfigEntryRequest::new(Op::Upsert, Entry::from_tree(&entry).unwrap());
-        server.server.write(Command::ConfigEntry(request), &AllowAll).await.unwrap();
+        server.features.server.write(Command::ConfigEntry(request), &AllowAll).await.unwrap();
     }
     server
 }

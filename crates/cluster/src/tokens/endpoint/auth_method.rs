@@ -11,7 +11,8 @@ use state::acl::{
 };
 use state::{Level, ReadSet, execute};
 
-use super::fresh_id;
+use super::oidc::permit_oidc;
+use super::{AuthMethods, change_acls, fresh_id, has_global_method, permit_acl_change};
 use crate::route::endpoint::Endpoint;
 use crate::rpc::audit::Object;
 use crate::tokens::auth_method::{OIDC, binding_rule, token_name_format};
@@ -35,6 +36,7 @@ impl Endpoint for AuthMethodSet {
             ([1, 22, 7], &["AuthMethod.TokenNameFormat"]),
         ])
         .timed("consul.acl.authmethod.upsert");
+    type Part = Arc<AuthMethods>;
     type Answer = AuthMethod;
 
     fn object(&self) -> Option<Object> {
@@ -45,24 +47,25 @@ impl Endpoint for AuthMethodSet {
         self.auth_method.makes_global_tokens()
     }
 
-    async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<AuthMethod, Error> {
-        let state = server.permit_acl_change(&**may)?;
+    async fn run(self, methods: &Arc<AuthMethods>, may: &Arc<dyn Authorizer>) -> Result<AuthMethod, Error> {
+        let server = &methods.server;
+        let state = permit_acl_change(server, &**may)?;
         if !server.keeps_tokens() {
             return Err(state::Error::failed("Token replication is required for auth methods to function").into());
         }
         let mut method = admit::auth_method(&state, self.auth_method, Lifetimes::default(), true)?;
         drop(state);
         if method.r#type == OIDC {
-            server.permit_oidc().await?;
+            permit_oidc(server).await?;
         }
-        server.parts.verifier.check(&method).await?;
+        methods.verifier.check(&method).await?;
         // The default format must not make the request need a higher level, or a later version of Consul.
         if (server.state().level() >= Level::MESH && server.stage().is_none()) || !method.token_name_format.is_empty() {
             token_name_format(&mut method)?;
         }
         let name = method.name.clone();
-        let _naming = server.replicated().method_names.lock().await;
-        if let Some(primary) = server.remote_primary().filter(|_| server.has_global_method(&name)) {
+        let _naming = methods.names.lock().await;
+        if let Some(primary) = server.remote_primary().filter(|_| has_global_method(server, &name)) {
             let text = format!(
                 "the global auth method {name:?} belongs to datacenter {primary:?}: choose another name for a local \
                  one, or change its TokenLocality there"
@@ -70,7 +73,7 @@ impl Endpoint for AuthMethodSet {
             return Err(state::Error::failed(text).into());
         }
         let batch = AuthMethodBatchSet { auth_methods: vec![method] };
-        let state = server.change_acls(AclCommand::AuthMethodSet(batch)).await?;
+        let state = change_acls(server, AclCommand::AuthMethodSet(batch)).await?;
         Ok(state.acl_auth_method(&name).map(Arc::unwrap_or_clone).unwrap_or_default())
     }
 }
@@ -85,6 +88,7 @@ pub struct AuthMethodDelete {
 impl Endpoint for AuthMethodDelete {
     const SPEC: MethodSpec =
         MethodSpec::write("ACL.AuthMethodDelete", Level::FIRST).timed("consul.acl.authmethod.delete");
+    type Part = LocalServer;
     type Answer = bool;
 
     fn object(&self) -> Option<Object> {
@@ -92,14 +96,14 @@ impl Endpoint for AuthMethodDelete {
     }
 
     fn belongs_to_primary(&self, server: &LocalServer, _may: &dyn Authorizer) -> bool {
-        server.has_global_method(&self.auth_method_name)
+        has_global_method(server, &self.auth_method_name)
     }
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<bool, Error> {
-        let state = server.permit_acl_change(&**may)?;
+        let state = permit_acl_change(server, &**may)?;
         state.acl_auth_method(&self.auth_method_name).ok_or_else(|| missing("auth method"))?;
         let auth_method_names = vec![self.auth_method_name];
-        server.change_acls(AclCommand::AuthMethodDelete(AuthMethodBatchDelete { auth_method_names })).await?;
+        change_acls(server, AclCommand::AuthMethodDelete(AuthMethodBatchDelete { auth_method_names })).await?;
         Ok(true)
     }
 }
@@ -115,6 +119,7 @@ impl Endpoint for BindingRuleSet {
     const SPEC: MethodSpec = MethodSpec::write("ACL.BindingRuleSet", Level::FIRST)
         .with_later_fields(&[([1, 17, 0], &["BindingRule.BindVars"])])
         .timed("consul.acl.bindingrule.upsert");
+    type Part = LocalServer;
     type Answer = BindingRule;
 
     fn made(answer: &BindingRule) -> Option<Object> {
@@ -124,15 +129,15 @@ impl Endpoint for BindingRuleSet {
     fn belongs_to_primary(&self, server: &LocalServer, _may: &dyn Authorizer) -> bool {
         let known = server.state().acl_binding_rule(&self.binding_rule.id);
         let method = known.map_or_else(|| self.binding_rule.auth_method.clone(), |known| known.auth_method.clone());
-        server.has_global_method(&method)
+        has_global_method(server, &method)
     }
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<BindingRule, Error> {
-        let state = server.permit_acl_change(&**may)?;
+        let state = permit_acl_change(server, &**may)?;
         let rule = binding_rule(&state, self.binding_rule, &fresh_id())?;
         let id = rule.id.clone();
         let batch = BindingRuleBatchSet { binding_rules: vec![rule] };
-        let state = server.change_acls(AclCommand::BindingRuleSet(batch)).await?;
+        let state = change_acls(server, AclCommand::BindingRuleSet(batch)).await?;
         Ok(state.acl_binding_rule(&id).map(Arc::unwrap_or_clone).unwrap_or_default())
     }
 }
@@ -148,6 +153,7 @@ pub struct BindingRuleDelete {
 impl Endpoint for BindingRuleDelete {
     const SPEC: MethodSpec =
         MethodSpec::write("ACL.BindingRuleDelete", Level::FIRST).timed("consul.acl.bindingrule.delete");
+    type Part = LocalServer;
     type Answer = bool;
 
     fn object(&self) -> Option<Object> {
@@ -156,16 +162,16 @@ impl Endpoint for BindingRuleDelete {
 
     fn belongs_to_primary(&self, server: &LocalServer, _may: &dyn Authorizer) -> bool {
         let known = server.state().acl_binding_rule(&self.binding_rule_id);
-        known.is_some_and(|known| server.has_global_method(&known.auth_method))
+        known.is_some_and(|known| has_global_method(server, &known.auth_method))
     }
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<bool, Error> {
-        let state = server.permit_acl_change(&**may)?;
+        let state = permit_acl_change(server, &**may)?;
         let known = BindingRuleRead { binding_rule_id: self.binding_rule_id.clone() };
         let known = execute(&known, &state, &mut ReadSet::default(), &**may)?.answer;
         known.ok_or_else(|| missing("binding rule"))?;
         let binding_rule_ids = vec![self.binding_rule_id];
-        server.change_acls(AclCommand::BindingRuleDelete(BindingRuleBatchDelete { binding_rule_ids })).await?;
+        change_acls(server, AclCommand::BindingRuleDelete(BindingRuleBatchDelete { binding_rule_ids })).await?;
         Ok(true)
     }
 }

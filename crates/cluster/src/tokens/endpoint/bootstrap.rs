@@ -10,7 +10,7 @@ use server::wall_clock;
 use state::acl::{AclCommand, Token, TokenBootstrap, admit};
 use state::{Index, Level};
 
-use super::fresh_id;
+use super::{change_acls, fresh_id, permit_acls};
 use crate::route::endpoint::Endpoint;
 use crate::rpc::audit::Object;
 use crate::{Error, LocalServer, MethodSpec, RateClass};
@@ -33,6 +33,7 @@ impl Endpoint for BootstrapTokens {
     const SPEC: MethodSpec = MethodSpec::write("ACL.BootstrapTokens", Level::FIRST)
         .with_later_fields(&[([1, 15, 0], &["BootstrapSecret"])])
         .counted_as(RateClass::Read);
+    type Part = LocalServer;
     type Answer = Token;
 
     fn made(answer: &Token) -> Option<Object> {
@@ -40,7 +41,7 @@ impl Endpoint for BootstrapTokens {
     }
 
     async fn run(self, server: &LocalServer, _may: &Arc<dyn Authorizer>) -> Result<Token, Error> {
-        server.permit_acls()?;
+        permit_acls(server)?;
         if let Some(primary) = server.remote_primary() {
             let text = format!("ACLs are bootstrapped in the primary datacenter {primary:?}: its tokens work here too");
             return Err(state::Error::failed(text).into());
@@ -64,7 +65,7 @@ impl Endpoint for BootstrapTokens {
         let secret = if secret.is_empty() { Secret::new(fresh_id()) } else { secret };
         let accessor = fresh_id();
         let token = Token::management(&accessor, secret, "Bootstrap Token (Global Management)", wall_clock());
-        let stored = server.change_acls(AclCommand::Bootstrap(Box::new(TokenBootstrap { token, reset_index }))).await;
+        let stored = change_acls(server, AclCommand::Bootstrap(Box::new(TokenBootstrap { token, reset_index }))).await;
         let state = stored.map_err(|error| match (error, server.state().acl_bootstrapped()) {
             // Another request came first.
             (Error::Refused(_), Some(reset)) if reset != reset_index => already_bootstrapped(reset),

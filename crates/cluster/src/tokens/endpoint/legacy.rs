@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use state::Level;
 use state::acl::{ANONYMOUS_SECRET, AclCommand, CLIENT, DELETE, LegacyRequest, LegacyToken, MANAGEMENT, SET, Token};
 
-use super::fresh_id;
+use super::{change_acls, fresh_id, permit_acl_change};
 use crate::route::endpoint::Endpoint;
 use crate::rpc::audit::Object;
 use crate::{Error, LocalServer, MethodSpec};
@@ -26,6 +26,7 @@ pub struct LegacyApply {
 
 impl Endpoint for LegacyApply {
     const SPEC: MethodSpec = MethodSpec::write("ACL.Apply", Level::FIRST);
+    type Part = LocalServer;
     type Answer = String;
 
     fn object(&self) -> Option<Object> {
@@ -38,7 +39,7 @@ impl Endpoint for LegacyApply {
     }
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<String, Error> {
-        let state = server.permit_acl_change(&**may)?;
+        let state = permit_acl_change(server, &**may)?;
         let LegacyApply { op, mut acl } = self;
         if acl.id.is_empty() && op == SET {
             acl.id = acl::Secret::new(fresh_id());
@@ -47,7 +48,7 @@ impl Endpoint for LegacyApply {
         admit(&op, &acl, known.as_deref())?;
         let id = acl.id.expose().to_owned();
         let request = LegacyRequest { op, acl, accessor_id: fresh_id(), ..LegacyRequest::default() };
-        server.change_acls(AclCommand::Legacy(request)).await?;
+        change_acls(server, AclCommand::Legacy(request)).await?;
         Ok(id)
     }
 }

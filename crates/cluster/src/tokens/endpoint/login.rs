@@ -11,6 +11,7 @@ use state::acl::admit::{self, Lifetimes, Origin};
 use state::acl::{AclCommand, AuthMethod, Token, TokenBatchDelete};
 
 use super::token::{fresh, store};
+use super::{AuthMethods, change_acls, has_global_method, permit_acls};
 use crate::route::endpoint::Endpoint;
 use crate::rpc::audit::Object;
 use crate::tokens::auth_method::Identity;
@@ -39,6 +40,7 @@ pub struct LoginParams {
 
 impl Endpoint for Login {
     const SPEC: MethodSpec = MethodSpec::write("ACL.Login", Level::FIRST).timed("consul.acl.login").without_token();
+    type Part = Arc<AuthMethods>;
     type Answer = Token;
 
     fn object(&self) -> Option<Object> {
@@ -50,11 +52,12 @@ impl Endpoint for Login {
     }
 
     fn belongs_to_primary(&self, server: &LocalServer, _may: &dyn Authorizer) -> bool {
-        self.auth.as_ref().is_some_and(|auth| server.has_global_method(&auth.auth_method))
+        self.auth.as_ref().is_some_and(|auth| has_global_method(server, &auth.auth_method))
     }
 
-    async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Token, Error> {
-        server.permit_acls()?;
+    async fn run(self, methods: &Arc<AuthMethods>, may: &Arc<dyn Authorizer>) -> Result<Token, Error> {
+        let server = &methods.server;
+        permit_acls(server)?;
         let Some(asked) = self.auth else {
             return Err(state::Error::failed("Invalid Login request: Missing auth parameters").into());
         };
@@ -68,7 +71,7 @@ impl Endpoint for Login {
             ))
             .into());
         }
-        let identity = server.parts.verifier.verify(&method, &asked.bearer_token).await?;
+        let identity = methods.verifier.verify(&method, &asked.bearer_token).await?;
         grant(server, &method, &identity, &asked.meta, String::new()).await
     }
 }
@@ -111,6 +114,7 @@ pub struct Logout {}
 
 impl Endpoint for Logout {
     const SPEC: MethodSpec = MethodSpec::write("ACL.Logout", Level::FIRST).timed("consul.acl.logout");
+    type Part = LocalServer;
     type Answer = bool;
 
     fn belongs_to_primary(&self, server: &LocalServer, may: &dyn Authorizer) -> bool {
@@ -119,10 +123,10 @@ impl Endpoint for Logout {
     }
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<bool, Error> {
-        server.permit_acls()?;
+        permit_acls(server)?;
         let token = admit::logout(&server.state(), may.secret().map_or("", Secret::expose))?;
         let token_ids = vec![token.accessor_id.clone()];
-        server.change_acls(AclCommand::TokenDelete(TokenBatchDelete { token_ids })).await?;
+        change_acls(server, AclCommand::TokenDelete(TokenBatchDelete { token_ids })).await?;
         Ok(true)
     }
 }

@@ -29,42 +29,52 @@ pub use self::legacy::LegacyApply;
 pub use self::login::{Login, LoginParams, Logout};
 pub use self::oidc::{OidcBegin, OidcLogin, OidcMethods};
 pub use self::policy::{PolicyDelete, PolicySet};
-pub use self::question::{
-    Allowed, AuthorizationRequest, Authorize, Explain, Explained, PolicyResolve, Replication, ReplicationStatus,
-    RoleResolve,
-};
+pub use self::question::{Allowed, AuthorizationRequest, Authorize, Explain, Explained, PolicyResolve, RoleResolve};
 pub use self::role::{RoleDelete, RoleSet};
-pub use self::token::{TokenClone, TokenDelete, TokenSet};
+pub use self::token::{TokenClone, TokenDelete, TokenSet, create_agent_token};
+use super::auth_method::Verifier;
 use crate::{Error, LocalServer};
 
-impl LocalServer {
-    /// Fails unless the caller may modify ACLs.
-    fn permit_acl_change(&self, may: &dyn Authorizer) -> Result<Arc<State>, Error> {
-        self.permit_acls()?;
-        may.require(Need::write(Resource::Acl)).map_err(state::Error::from)?;
-        Ok(self.state())
-    }
+/// What a server keeps about auth methods outside the replicated state.
+pub struct AuthMethods {
+    server: LocalServer,
+    verifier: Verifier,
+    /// Held from checking the name of an auth method until it is stored, by replication too.
+    pub(crate) names: tokio::sync::Mutex<()>,
+}
 
-    fn permit_acls(&self) -> Result<(), Error> {
-        if self.acls_enabled() { Ok(()) } else { Err(state::Error::failed("ACL support disabled").into()) }
+impl AuthMethods {
+    pub(crate) fn new(server: LocalServer) -> Self {
+        AuthMethods { server, verifier: Verifier::default(), names: tokio::sync::Mutex::default() }
     }
+}
 
-    /// Whether the token with this accessor id is local to this datacenter.
-    fn is_local_token(&self, accessor: &str) -> bool {
-        self.state().acl_token(accessor).is_some_and(|token| token.local)
-    }
+/// Fails unless the caller may modify ACLs.
+fn permit_acl_change(server: &LocalServer, may: &dyn Authorizer) -> Result<Arc<State>, Error> {
+    permit_acls(server)?;
+    may.require(Need::write(Resource::Acl)).map_err(state::Error::from)?;
+    Ok(server.state())
+}
 
-    /// Whether the auth method creates global tokens.
-    fn has_global_method(&self, name: &str) -> bool {
-        self.state().acl_auth_method(name).is_some_and(|method| method.makes_global_tokens())
-    }
+fn permit_acls(server: &LocalServer) -> Result<(), Error> {
+    if server.acls_enabled() { Ok(()) } else { Err(state::Error::failed("ACL support disabled").into()) }
+}
 
-    /// Replicates a validated change and returns a state that includes it.
-    async fn change_acls(&self, command: AclCommand) -> Result<Arc<State>, Error> {
-        // The endpoint has already authorized the caller. Logins need no permission to create a token.
-        self.write(Command::Acl(command), &acl::AllowAll).await?;
-        Ok(self.state())
-    }
+/// Whether the token with this accessor id is local to this datacenter.
+fn is_local_token(server: &LocalServer, accessor: &str) -> bool {
+    server.state().acl_token(accessor).is_some_and(|token| token.local)
+}
+
+/// Whether the auth method creates global tokens.
+fn has_global_method(server: &LocalServer, name: &str) -> bool {
+    server.state().acl_auth_method(name).is_some_and(|method| method.makes_global_tokens())
+}
+
+/// Replicates a validated change and returns a state that includes it.
+async fn change_acls(server: &LocalServer, command: AclCommand) -> Result<Arc<State>, Error> {
+    // The endpoint has already authorized the caller. Logins need no permission to create a token.
+    server.write(Command::Acl(command), &acl::AllowAll).await?;
+    Ok(server.state())
 }
 
 pub(crate) fn fresh_id() -> String {

@@ -11,6 +11,7 @@ use state::system_metadata::SystemMetadataRequest;
 use state::{Command, Level, ReadSet};
 
 use super::login::{grant, method_named};
+use super::{AuthMethods, has_global_method, permit_acls};
 use crate::route::endpoint::Endpoint;
 use crate::rpc::audit::Object;
 use crate::tokens::auth_method::{Binding, OIDC};
@@ -23,31 +24,30 @@ fn refused(reason: String) -> Error {
     state::Error::invalid(format!("OIDC login failed: {reason}")).into()
 }
 
-impl LocalServer {
-    /// Fails unless all servers can finish OIDC logins.
-    pub(super) async fn permit_oidc(&self) -> Result<(), Error> {
-        self.permit_acls()?;
-        if self.state().migration().is_some() {
-            return Err(state::Error::failed("OIDC logins are refused until the migration is finished").into());
-        }
-        Ok(self.require_level(Level::HISTORY).await?)
+/// Fails unless all servers can finish OIDC logins.
+pub(super) async fn permit_oidc(server: &LocalServer) -> Result<(), Error> {
+    permit_acls(server)?;
+    if server.state().migration().is_some() {
+        return Err(state::Error::failed("OIDC logins are refused until the migration is finished").into());
     }
+    Ok(server.require_level(Level::HISTORY).await?)
+}
 
-    /// The auth method of this name, and the key of its logins. The first login creates the key.
-    async fn oidc_method(&self, name: &str) -> Result<(Arc<AuthMethod>, Secret), Error> {
-        self.permit_oidc().await?;
-        let method = method_named(self, name)?;
-        if method.r#type != OIDC {
-            return Err(refused(format!("the auth method {name:?} has the type {:?}", method.r#type)));
-        }
-        let _alone = self.replicated().method_names.lock().await;
-        if let Some(key) = self.state().system_metadata(OIDC_KEY) {
-            return Ok((method, Secret::new(key)));
-        }
-        let key = wire::base64::encode(&rand::random::<[u8; 32]>());
-        self.write(Command::SystemMetadata(SystemMetadataRequest::set(OIDC_KEY, key.clone())), &AllowAll).await?;
-        Ok((method, Secret::new(key)))
+/// The auth method of this name, and the key of its logins. The first login creates the key.
+async fn oidc_method(methods: &AuthMethods, name: &str) -> Result<(Arc<AuthMethod>, Secret), Error> {
+    let server = &methods.server;
+    permit_oidc(server).await?;
+    let method = method_named(server, name)?;
+    if method.r#type != OIDC {
+        return Err(refused(format!("the auth method {name:?} has the type {:?}", method.r#type)));
     }
+    let _alone = methods.names.lock().await;
+    if let Some(key) = server.state().system_metadata(OIDC_KEY) {
+        return Ok((method, Secret::new(key)));
+    }
+    let key = wire::base64::encode(&rand::random::<[u8; 32]>());
+    server.write(Command::SystemMetadata(SystemMetadataRequest::set(OIDC_KEY, key.clone())), &AllowAll).await?;
+    Ok((method, Secret::new(key)))
 }
 
 /// Asks for the URL at which the user logs in (`api.ACLOIDCAuthURLParams`).
@@ -68,19 +68,20 @@ impl Endpoint for OidcBegin {
         .only_in_curule("an OIDC login")
         .timed("curule.acl.oidc.begin")
         .without_token();
+    type Part = Arc<AuthMethods>;
     type Answer = String;
 
     fn belongs_to_primary(&self, server: &LocalServer, _may: &dyn Authorizer) -> bool {
-        server.has_global_method(&self.auth_method)
+        has_global_method(server, &self.auth_method)
     }
 
-    async fn run(self, server: &LocalServer, _may: &Arc<dyn Authorizer>) -> Result<String, Error> {
-        let (method, key) = server.oidc_method(&self.auth_method).await?;
+    async fn run(self, methods: &Arc<AuthMethods>, _may: &Arc<dyn Authorizer>) -> Result<String, Error> {
+        let (method, key) = oidc_method(methods, &self.auth_method).await?;
         let binding = Binding { key: key.expose(), method: &method.name, client_nonce: self.client_nonce.expose() };
         let flow = binding
             .begin(self.redirect_uri, self.meta, wall_clock().unix_seconds(), rand::random())
             .map_err(refused)?;
-        server.parts.verifier.begin_oidc(&method, &flow).await.map_err(refused)
+        methods.verifier.begin_oidc(&method, &flow).await.map_err(refused)
     }
 }
 
@@ -101,6 +102,7 @@ impl Endpoint for OidcLogin {
         .only_in_curule("an OIDC login")
         .timed("curule.acl.oidc.login")
         .without_token();
+    type Part = Arc<AuthMethods>;
     type Answer = Token;
 
     fn object(&self) -> Option<Object> {
@@ -112,18 +114,18 @@ impl Endpoint for OidcLogin {
     }
 
     fn belongs_to_primary(&self, server: &LocalServer, _may: &dyn Authorizer) -> bool {
-        server.has_global_method(&self.auth_method)
+        has_global_method(server, &self.auth_method)
     }
 
-    async fn run(self, server: &LocalServer, _may: &Arc<dyn Authorizer>) -> Result<Token, Error> {
-        let (method, key) = server.oidc_method(&self.auth_method).await?;
+    async fn run(self, methods: &Arc<AuthMethods>, _may: &Arc<dyn Authorizer>) -> Result<Token, Error> {
+        let server = &methods.server;
+        let (method, key) = oidc_method(methods, &self.auth_method).await?;
         if !(1..=CODE_BYTES_MAX).contains(&self.code.expose().len()) {
             return Err(refused(format!("the code must have 1 to {CODE_BYTES_MAX} bytes")));
         }
         let binding = Binding { key: key.expose(), method: &method.name, client_nonce: self.client_nonce.expose() };
         let flow = binding.resume(&self.state, wall_clock().unix_seconds()).map_err(refused)?;
-        let (identity, subject) =
-            server.parts.verifier.finish_oidc(&method, &flow, &self.code).await.map_err(refused)?;
+        let (identity, subject) = methods.verifier.finish_oidc(&method, &flow, &self.code).await.map_err(refused)?;
         grant(server, &method, &identity, flow.meta(), subject).await
     }
 }
@@ -144,10 +146,11 @@ impl Endpoint for OidcMethods {
         .only_in_curule("an OIDC login")
         .on_any_server()
         .without_token();
+    type Part = LocalServer;
     type Answer = Vec<OfferedMethod>;
 
     async fn run(self, server: &LocalServer, _may: &Arc<dyn Authorizer>) -> Result<Vec<OfferedMethod>, Error> {
-        server.permit_acls()?;
+        permit_acls(server)?;
         let all = state::execute(
             &state::acl::AuthMethodList::default(),
             &server.state(),

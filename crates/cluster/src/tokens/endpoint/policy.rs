@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use state::Level;
 use state::acl::{AclCommand, Policy, PolicyBatchDelete, PolicyBatchSet, admit};
 
-use super::fresh_id;
+use super::{change_acls, fresh_id, permit_acl_change};
 use crate::route::endpoint::Endpoint;
 use crate::rpc::audit::Object;
 use crate::{Error, LocalServer, MethodSpec};
@@ -21,6 +21,7 @@ pub struct PolicySet {
 
 impl Endpoint for PolicySet {
     const SPEC: MethodSpec = MethodSpec::write("ACL.PolicySet", Level::FIRST).timed("consul.acl.policy.upsert");
+    type Part = LocalServer;
     type Answer = Policy;
 
     fn object(&self) -> Option<Object> {
@@ -32,10 +33,10 @@ impl Endpoint for PolicySet {
     }
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Policy, Error> {
-        let state = server.permit_acl_change(&**may)?;
+        let state = permit_acl_change(server, &**may)?;
         let policy = admit::policy(&state, self.policy, &fresh_id())?;
         let id = policy.id.clone();
-        let state = server.change_acls(AclCommand::PolicySet(PolicyBatchSet { policies: vec![policy] })).await?;
+        let state = change_acls(server, AclCommand::PolicySet(PolicyBatchSet { policies: vec![policy] })).await?;
         Ok(state.acl_policy(&id).map(Arc::unwrap_or_clone).unwrap_or_default())
     }
 }
@@ -50,6 +51,7 @@ pub struct PolicyDelete {
 
 impl Endpoint for PolicyDelete {
     const SPEC: MethodSpec = MethodSpec::write("ACL.PolicyDelete", Level::FIRST).timed("consul.acl.policy.delete");
+    type Part = LocalServer;
     type Answer = String;
 
     fn object(&self) -> Option<Object> {
@@ -65,11 +67,11 @@ impl Endpoint for PolicyDelete {
     }
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<String, Error> {
-        let state = server.permit_acl_change(&**may)?;
+        let state = permit_acl_change(server, &**may)?;
         admit::deletable_policy(&state, &self.policy_id)?;
         let name = state.acl_policy(&self.policy_id).map(|policy| policy.name.clone()).unwrap_or_default();
         let policy_ids = vec![self.policy_id];
-        server.change_acls(AclCommand::PolicyDelete(PolicyBatchDelete { policy_ids })).await?;
+        change_acls(server, AclCommand::PolicyDelete(PolicyBatchDelete { policy_ids })).await?;
         Ok(name)
     }
 }

@@ -5,14 +5,13 @@ use std::sync::Arc;
 use acl::{Authorizer, Because, DefaultPolicy, Denied, Explanation, Need, Resource};
 use serde::{Deserialize, Serialize};
 use server::{ReadMode, wall_clock};
-use state::acl::replication::Table;
 use state::acl::{Expanded, Policy, Role, Substitutes, Token, resolve};
 use state::{Level, ReadSet};
-use wire::time::GoTime;
 
-use crate::features::replication::TableStatus;
+use super::permit_acls;
 use crate::route::endpoint::Endpoint;
 use crate::rpc::{Fields, Meta};
+use crate::tokens::remote::expanded_token;
 use crate::{Error, LocalServer, MethodSpec};
 
 /// A permission to check (`structs.ACLAuthorizationRequest`).
@@ -58,18 +57,19 @@ impl Authorize {
 
 impl Endpoint for Authorize {
     const SPEC: MethodSpec = MethodSpec::read("ACL.Authorize", Level::FIRST).on_any_server();
+    type Part = LocalServer;
     type Answer = Vec<Allowed>;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Vec<Allowed>, Error> {
-        server.permit_acls()?;
+        permit_acls(server)?;
         Ok(self.decide(&**may)?)
     }
 }
 
 /// The caller's token with its policies and roles.
 async fn own(server: &LocalServer, may: &dyn Authorizer) -> Result<(Arc<Token>, Expanded), Error> {
-    server.permit_acls()?;
-    let found = server.expanded_token(&may.secret().cloned().unwrap_or_default()).await?;
+    permit_acls(server)?;
+    let found = expanded_token(server, &may.secret().cloned().unwrap_or_default()).await?;
     found.token.zip(found.expanded).ok_or_else(|| state::Error::from(Denied::unknown_token()).into())
 }
 
@@ -84,6 +84,7 @@ pub struct PolicyResolve {
 
 impl Endpoint for PolicyResolve {
     const SPEC: MethodSpec = MethodSpec::read("ACL.PolicyResolve", Level::FIRST).on_any_server();
+    type Part = LocalServer;
     type Answer = Fields;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Fields, Error> {
@@ -110,6 +111,7 @@ pub struct RoleResolve {
 
 impl Endpoint for RoleResolve {
     const SPEC: MethodSpec = MethodSpec::read("ACL.RoleResolve", Level::FIRST).on_any_server();
+    type Part = LocalServer;
     type Answer = Fields;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Fields, Error> {
@@ -128,81 +130,6 @@ fn answer<T: Serialize>(name: &str, rows: &[T], server: &LocalServer) -> Result<
     let facts = Meta::from(server.meta(server.state().applied(), ReadMode::Stale));
     let rows = Fields::of(name, rows).and_then(|rows| Ok(rows.and(Fields::all(&facts)?)));
     rows.map_err(Error::other)
-}
-
-/// The status of replication from the primary datacenter (`structs.ACLReplicationStatus`). The primary itself reports
-/// replication as disabled, as in Consul.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct Replication {
-    pub enabled: bool,
-    pub running: bool,
-    pub source_datacenter: String,
-    pub replication_type: String,
-    pub replicated_index: u64,
-    pub replicated_role_index: u64,
-    pub replicated_token_index: u64,
-    pub last_success: GoTime,
-    pub last_error: GoTime,
-    pub last_error_message: String,
-    /// Whether all tables match the primary datacenter. This field and the next are Curule extensions.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub in_sync: Option<bool>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub tables: Vec<TableStatus>,
-}
-
-impl Default for Replication {
-    fn default() -> Self {
-        Replication {
-            enabled: false,
-            running: false,
-            source_datacenter: String::new(),
-            replication_type: String::new(),
-            replicated_index: 0,
-            replicated_role_index: 0,
-            replicated_token_index: 0,
-            last_success: GoTime::ZERO,
-            last_error: GoTime::ZERO,
-            last_error_message: String::new(),
-            in_sync: None,
-            tables: Vec::new(),
-        }
-    }
-}
-
-/// Asks for [`Replication`].
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct ReplicationStatus {}
-
-impl Endpoint for ReplicationStatus {
-    const SPEC: MethodSpec = MethodSpec::read("ACL.ReplicationStatus", Level::FIRST);
-    type Answer = Replication;
-
-    async fn run(self, server: &LocalServer, _may: &Arc<dyn Authorizer>) -> Result<Replication, Error> {
-        if server.remote_primary().is_none() {
-            // The primary datacenter has no replication source.
-            return Ok(Replication::default());
-        }
-        let summary = server.replicated().summary(&server.state(), tokio::time::Instant::now());
-        let index =
-            |of| summary.tables.iter().find(|(table, _)| *table == of).map_or(0, |(_, table)| table.source_index);
-        let (last_error, last_error_message) = summary.last_error.clone().unwrap_or((GoTime::ZERO, String::new()));
-        Ok(Replication {
-            enabled: true,
-            running: summary.is_running,
-            source_datacenter: summary.primary.clone(),
-            replication_type: if server.keeps_tokens() { "tokens" } else { "policies" }.to_owned(),
-            replicated_index: index(Table::Policies),
-            replicated_role_index: index(Table::Roles),
-            replicated_token_index: index(Table::Tokens),
-            last_success: summary.last_success.unwrap_or(GoTime::ZERO),
-            last_error,
-            last_error_message,
-            in_sync: Some(summary.is_running && summary.tables.iter().all(|(_, table)| table.in_sync)),
-            tables: summary.tables.into_iter().map(|(_, table)| table).collect(),
-        })
-    }
 }
 
 /// Checks a token's permission and reports the deciding rule. Curule extension.
@@ -259,10 +186,11 @@ impl Explained {
 
 impl Endpoint for Explain {
     const SPEC: MethodSpec = MethodSpec::read("Curule.ACLExplain", Level::FIRST).on_any_server();
+    type Part = LocalServer;
     type Answer = Explained;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Explained, Error> {
-        server.permit_acls()?;
+        permit_acls(server)?;
         let AuthorizationRequest { resource, segment, access } = &self.wanted;
         let need = Need::parse(resource, segment, access).map_err(state::Error::invalid)?;
         let state = server.state();

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use state::Level;
 use state::acl::{AclCommand, Role, RoleBatchDelete, RoleBatchSet, admit};
 
-use super::fresh_id;
+use super::{change_acls, fresh_id, permit_acl_change};
 use crate::route::endpoint::Endpoint;
 use crate::rpc::audit::Object;
 use crate::{Error, LocalServer, MethodSpec};
@@ -23,6 +23,7 @@ impl Endpoint for RoleSet {
     const SPEC: MethodSpec = MethodSpec::write("ACL.RoleSet", Level::FIRST)
         .with_later_fields(&[([1, 8, 1], &["Role.NodeIdentities"]), ([1, 17, 0], &["Role.TemplatedPolicies"])])
         .timed("consul.acl.role.upsert");
+    type Part = LocalServer;
     type Answer = Role;
 
     fn object(&self) -> Option<Object> {
@@ -34,11 +35,11 @@ impl Endpoint for RoleSet {
     }
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Role, Error> {
-        let state = server.permit_acl_change(&**may)?;
+        let state = permit_acl_change(server, &**may)?;
         let role = admit::role(&state, self.role, &fresh_id())?;
         let id = role.id.clone();
         let batch = RoleBatchSet { roles: vec![role], ..RoleBatchSet::default() };
-        let state = server.change_acls(AclCommand::RoleSet(batch)).await?;
+        let state = change_acls(server, AclCommand::RoleSet(batch)).await?;
         Ok(state.acl_role(&id).map(Arc::unwrap_or_clone).unwrap_or_default())
     }
 }
@@ -53,6 +54,7 @@ pub struct RoleDelete {
 
 impl Endpoint for RoleDelete {
     const SPEC: MethodSpec = MethodSpec::write("ACL.RoleDelete", Level::FIRST).timed("consul.acl.role.delete");
+    type Part = LocalServer;
     type Answer = String;
 
     fn object(&self) -> Option<Object> {
@@ -68,10 +70,10 @@ impl Endpoint for RoleDelete {
     }
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<String, Error> {
-        let state = server.permit_acl_change(&**may)?;
+        let state = permit_acl_change(server, &**may)?;
         admit::deletable_role(&state, &self.role_id)?;
         let name = state.acl_role(&self.role_id).map(|role| role.name.clone()).unwrap_or_default();
-        server.change_acls(AclCommand::RoleDelete(RoleBatchDelete { role_ids: vec![self.role_id] })).await?;
+        change_acls(server, AclCommand::RoleDelete(RoleBatchDelete { role_ids: vec![self.role_id] })).await?;
         Ok(name)
     }
 }

@@ -9,7 +9,7 @@ use state::Level;
 use state::acl::admit::{FreshIds, Lifetimes, Origin};
 use state::acl::{AclCommand, Token, TokenBatchDelete, TokenBatchSet, admit};
 
-use super::fresh_id;
+use super::{change_acls, fresh_id, is_local_token, permit_acl_change};
 use crate::route::endpoint::Endpoint;
 use crate::rpc::audit::Object;
 use crate::{Error, LocalServer, MethodSpec, RateClass};
@@ -28,6 +28,7 @@ impl Endpoint for TokenSet {
     const SPEC: MethodSpec = MethodSpec::write("ACL.TokenSet", Level::FIRST)
         .with_later_fields(&[([1, 8, 1], &["ACLToken.NodeIdentities"]), ([1, 17, 0], &["ACLToken.TemplatedPolicies"])])
         .timed("consul.acl.token.upsert");
+    type Part = LocalServer;
     type Answer = Token;
 
     fn object(&self) -> Option<Object> {
@@ -43,7 +44,7 @@ impl Endpoint for TokenSet {
     }
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Token, Error> {
-        let state = server.permit_acl_change(&**may)?;
+        let state = permit_acl_change(server, &**may)?;
         if self.acl_token.local && !server.keeps_tokens() {
             return Err(state::Error::failed("Local tokens are disabled").into());
         }
@@ -70,6 +71,7 @@ impl Endpoint for TokenClone {
     /// Compat: Consul counts it as a read.
     const SPEC: MethodSpec =
         MethodSpec::write("ACL.TokenClone", Level::FIRST).timed("consul.acl.token.clone").counted_as(RateClass::Read);
+    type Part = LocalServer;
     type Answer = Token;
 
     fn object(&self) -> Option<Object> {
@@ -81,11 +83,11 @@ impl Endpoint for TokenClone {
     }
 
     fn belongs_to_primary(&self, server: &LocalServer, _may: &dyn Authorizer) -> bool {
-        !server.is_local_token(&self.acl_token.accessor_id)
+        !is_local_token(server, &self.acl_token.accessor_id)
     }
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Token, Error> {
-        let (state, now) = (server.permit_acl_change(&**may)?, wall_clock());
+        let (state, now) = (permit_acl_change(server, &**may)?, wall_clock());
         let Token { accessor_id, description, .. } = self.acl_token;
         let token = admit::cloned_token(&state, &accessor_id, &description, now)?;
         let token = admit::new_token(&state, token, fresh(), now, Lifetimes::default(), Origin::Request)?;
@@ -104,6 +106,7 @@ pub struct TokenDelete {
 
 impl Endpoint for TokenDelete {
     const SPEC: MethodSpec = MethodSpec::write("ACL.TokenDelete", Level::FIRST).timed("consul.acl.token.delete");
+    type Part = LocalServer;
     type Answer = String;
 
     fn object(&self) -> Option<Object> {
@@ -111,26 +114,24 @@ impl Endpoint for TokenDelete {
     }
 
     fn belongs_to_primary(&self, server: &LocalServer, _may: &dyn Authorizer) -> bool {
-        !server.is_local_token(&self.token_id)
+        !is_local_token(server, &self.token_id)
     }
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<String, Error> {
-        let state = server.permit_acl_change(&**may)?;
+        let state = permit_acl_change(server, &**may)?;
         admit::deletable_token(&state, &self.token_id, may.secret().map_or("", Secret::expose))?;
         let token_ids = vec![self.token_id.clone()];
-        server.change_acls(AclCommand::TokenDelete(TokenBatchDelete { token_ids })).await?;
+        change_acls(server, AclCommand::TokenDelete(TokenBatchDelete { token_ids })).await?;
         Ok(self.token_id)
     }
 }
 
-impl LocalServer {
-    /// Creates the token of an enrolled agent. Unlike in a request, its node name may contain capitals and dots.
-    pub async fn create_agent_token(&self, token: Token) -> Result<Token, Error> {
-        let FreshIds { accessor_id, secret_id } = fresh();
-        let mut token = Token { accessor_id, secret_id, create_time: wall_clock(), ..token };
-        token.set_hash();
-        store(self, token, Origin::Request).await
-    }
+/// Creates the token of an enrolled agent. Unlike in a request, its node name may contain capitals and dots.
+pub async fn create_agent_token(server: &LocalServer, token: Token) -> Result<Token, Error> {
+    let FreshIds { accessor_id, secret_id } = fresh();
+    let mut token = Token { accessor_id, secret_id, create_time: wall_clock(), ..token };
+    token.set_hash();
+    store(server, token, Origin::Request).await
 }
 
 pub(super) fn fresh() -> FreshIds {
@@ -146,7 +147,7 @@ pub(super) async fn store(server: &LocalServer, token: Token, origin: Origin) ->
         prohibit_unprivileged: by_login,
         ..TokenBatchSet::default()
     };
-    let state = server.change_acls(AclCommand::TokenSet(batch)).await?;
+    let state = change_acls(server, AclCommand::TokenSet(batch)).await?;
     let stored = state.acl_token(&accessor).map(Arc::unwrap_or_clone);
     stored.ok_or_else(|| state::Error::failed("Failed to retrieve the token after insertion").into())
 }

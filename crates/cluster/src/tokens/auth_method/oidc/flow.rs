@@ -2,6 +2,7 @@
 //!
 //! The servers keep nothing for it. Its `state` parameter has its facts and a MAC, and the nonce and the PKCE verifier are
 //! derived from that text with a replicated key. So any leader can finish a login, and beginning one costs no memory.
+//! Discovery, keys and claims are those of the `jwt` method. The `openidconnect` crate would implement them again.
 //!
 //! Invariants: a state is valid only for its auth method, its client's nonce and a few minutes.
 
