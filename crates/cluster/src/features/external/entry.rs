@@ -66,7 +66,7 @@ impl Entry {
     /// `old` belongs to the record that this one replaces.
     pub(super) fn new(check: Arc<HealthCheck>, method: Method, old: Option<&Entry>, now: Instant) -> Entry {
         let is_critical = check.status == CRITICAL;
-        let stored_agent = round::agent_of(&check).filter(|_| !is_critical).map(str::to_owned);
+        let stored_agent = round::reached_by(&check).map(str::to_owned);
 
         let definition = &check.definition;
         let mut thresholds = Thresholds::new(
@@ -183,7 +183,10 @@ impl Entry {
     fn publish(&mut self, verdict: Verdict, now: Instant) -> Option<Action> {
         let result = local::check::Verdict::new(verdict.status, "");
         let status = self.thresholds.pass(result, self.check.status == CRITICAL)?.status;
-        let verdict = Verdict { status, ..verdict };
+        let verdict = match self.reached_by.as_ref().filter(|_| verdict.status == Status::Critical) {
+            Some(agent) => Verdict { status, ..verdict }.awaiting(agent),
+            None => Verdict { status, ..verdict },
+        };
 
         let takes_text = self.written.is_none_or(|written| now >= written + TEXT_INTERVAL);
         verdict.is_news(&self.check, takes_text).then_some(Action::Update(verdict))

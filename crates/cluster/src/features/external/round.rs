@@ -4,13 +4,15 @@
 //! the witnesses.
 
 use local::check::Status;
-use state::health::HealthCheck;
+use state::health::{CRITICAL, HealthCheck, PASSING};
 
 use super::{Report, RunResult};
 
 /// What stands between the output of a run and the name of its agent.
 const SIGNATURE: &str = "\n\nChecked by ";
 const CONFIRMATION: &str = ", confirmed by ";
+/// What names the agent that has seen the target healthy, and has not seen the failure.
+const REACHED: &str = "\n\nLast reached by ";
 const REFUSAL: &str = "No agent may run this check; see external_checks.allowed_cidrs. ";
 const UNKNOWN: &str = "No agent could find out whether the target is healthy. ";
 
@@ -125,12 +127,22 @@ impl Round {
 }
 
 impl Verdict {
+    /// Adds the agent that a removal must wait for. The next leader reads it from the stored output.
+    pub(super) fn awaiting(mut self, agent: &str) -> Verdict {
+        self.output.insert_str(parts(&self.output).0.len(), &format!("{REACHED}{agent}"));
+        self
+    }
+
     /// Whether the stored check must change. Another text alone is written only if `takes_text` is set.
     pub(super) fn is_news(&self, stored: &HealthCheck, takes_text: bool) -> bool {
         let ((new, by), (old, stored_by)) = (parts(&self.output), parts(&stored.output));
         // A check that keeps failing goes from agent to agent.
         let has_moved = by.is_some() != stored_by.is_some() || (self.status != Status::Critical && by != stored_by);
-        self.status.as_str() != stored.status || has_moved || (new != old && (takes_text || !is_result(stored)))
+        let awaits_another = awaited_in(&self.output).is_some_and(|agent| awaited_in(&stored.output) != Some(agent));
+        self.status.as_str() != stored.status
+            || has_moved
+            || awaits_another
+            || (new != old && (takes_text || !is_result(stored)))
     }
 }
 
@@ -141,6 +153,16 @@ fn parts(output: &str) -> (&str, Option<&str>) {
 /// The agent whose result is stored.
 pub(super) fn agent_of(check: &HealthCheck) -> Option<&str> {
     parts(&check.output).1?.split(CONFIRMATION).next()
+}
+
+fn awaited_in(output: &str) -> Option<&str> {
+    parts(output).0.rsplit_once(REACHED).map(|(_, agent)| agent)
+}
+
+/// The agent that last saw the target healthy, unless it has seen it fail since.
+pub(super) fn reached_by(check: &HealthCheck) -> Option<&str> {
+    let awaited = awaited_in(&check.output).filter(|_| check.status != PASSING);
+    awaited.or_else(|| agent_of(check).filter(|_| check.status != CRITICAL))
 }
 
 /// Whether the cluster has written the output of this check.

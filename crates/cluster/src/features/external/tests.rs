@@ -319,6 +319,21 @@ fn a_removal_waits_for_the_agent_that_has_reached_the_target() {
 }
 
 #[test]
+fn a_new_leader_waits_for_that_agent_too() {
+    let mut world = World::new(&["a", "b"]).with_checks(1, PASSING, "1s");
+    world.set(&["b"], Some(Critical));
+    world.run(15);
+    world.agents.remove("a");
+    world.run(30);
+
+    world.elect();
+    world.run(55);
+    assert_eq!(world.count(CRITICAL, "Last reached by a\n\nChecked by b"), 1);
+    world.run(30);
+    assert_eq!(world.check("0"), None);
+}
+
+#[test]
 fn an_agent_that_never_reports_hides_no_failure() {
     let mut world = World::new(&["a", "b"]).with_checks(10, PASSING, "0s");
     world.set(&["a"], None);
