@@ -8,7 +8,7 @@ use std::time::Duration;
 use doctor::facts::CheckRuns;
 use local::check::Obstacle;
 use parking_lot::Mutex;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::lateness::{Lateness, Start};
 use super::places::{BRIEF, Place, Places};
@@ -53,6 +53,23 @@ impl Attempts {
         self.lateness.lock().as_mut().map(|lateness| lateness.recent(Instant::now())).unwrap_or_default()
     }
 
+    /// Waits for a place and runs the probe. With `must_wait`, it gets no place of the reserve for a whole run.
+    pub(super) async fn make(
+        &self,
+        probe: &Probe,
+        due: Instant,
+        interval: Duration,
+        must_wait: bool,
+        usual: Duration,
+    ) -> Option<Attempt> {
+        let place = tokio::select! {
+            biased;
+            place = self.place(probe, due, interval, must_wait) => place,
+            attempt = self.await_answer(probe, interval), if must_wait => return Some(attempt),
+        };
+        self.run(probe, place, usual).await
+    }
+
     /// Waits for a place. A late run is counted while it still waits.
     pub(super) async fn place(&self, probe: &Probe, due: Instant, interval: Duration, has_hung: bool) -> Place<'_> {
         let limit = due + interval / TOLERANCE_DIVISOR;
@@ -88,6 +105,24 @@ impl Attempts {
             has_hung: took >= probe.timeout() || (has_failed && took >= BRIEF),
             is_doubtful: lacks_files || (has_failed && took.saturating_sub(probe.timeout()) >= OVERTIME),
         })
+    }
+
+    /// Returns when a brief run gets a result, so that a recovery is seen on time.
+    async fn await_answer(&self, probe: &Probe, interval: Duration) -> Attempt {
+        // A program must not be started only to be killed.
+        if matches!(probe, Probe::Script(_) | Probe::Docker(_)) {
+            return std::future::pending().await;
+        }
+
+        let mut pause = interval / TOLERANCE_DIVISOR;
+        loop {
+            sleep(std::mem::replace(&mut pause, interval)).await;
+            if let Some((verdict, lingering)) = self.places.try_briefly(probe.files(), probe.run()).await
+                && verdict.obstacle != Some(Obstacle::NoFiles)
+            {
+                return Attempt { verdict, lingering, has_hung: false, usual: Duration::ZERO, is_doubtful: false };
+            }
+        }
     }
 
     fn note(&self, start: Start) {

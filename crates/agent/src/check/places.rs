@@ -1,6 +1,6 @@
 //! Shares the open files among the runs of checks, so that runs which hang cannot take all of them.
 //!
-//! Most places are for any run. The others are a reserve for checks whose last run did not hang. When an outage begins,
+//! Most places are for any run. The others are a reserve for checks that have answered lately. When an outage begins,
 //! that is true of all checks. So a slow run must leave the reserve while it is short of places, and start again later.
 
 use std::pin::pin;
@@ -56,6 +56,16 @@ impl Places {
         };
         Place { _files: files.expect("the semaphores are never closed"), lender }
     }
+
+    /// Runs something for a brief time, if the reserve can spare a place. `None` if it has not ended by then.
+    pub(super) async fn try_briefly<T>(&self, files: u32, run: impl Future<Output = T>) -> Option<T> {
+        let _files = self.reserve.try_acquire_many(files).ok().filter(|_| !self.is_reserve_short())?;
+        timeout(BRIEF, run).await.ok()
+    }
+
+    fn is_reserve_short(&self) -> bool {
+        self.reserve.available_permits() < self.reserved() / 2
+    }
 }
 
 impl Place<'_> {
@@ -69,7 +79,7 @@ impl Place<'_> {
             if let Ok(result) = timeout(BRIEF.max(2 * usual), &mut run).await {
                 return Some(result);
             }
-            if places.reserve.available_permits() < places.reserved() / 2 {
+            if places.is_reserve_short() {
                 return None;
             }
         }

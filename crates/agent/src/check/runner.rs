@@ -19,6 +19,9 @@ const REPEAT_PAUSE: Duration = Duration::from_millis(250);
 /// After this time such a failure counts. Otherwise a dead target could pass for ever.
 const DOUBT_MAX: Duration = Duration::from_secs(30);
 
+/// For this long after its last answer, a check that hangs may still use the reserve. Its failures then count on time.
+const RECENT: Duration = Duration::from_secs(60);
+
 /// Checks without a result start this far apart. The first one starts at once, and a restarted agent with hundreds of
 /// checks does not query one backend with all of them at the same moment.
 const START_SPACING: Duration = Duration::from_millis(10);
@@ -96,7 +99,8 @@ impl Runner {
         Runner::follow(async move {
             let mut pause = schedule.first_delay;
             let mut next_pause = schedule.second_delay;
-            let mut has_hung = false;
+            let mut must_wait = false;
+            let mut answered_at: Option<Instant> = None;
             let mut usual = Duration::ZERO;
             let mut doubted_since = None;
             loop {
@@ -104,10 +108,11 @@ impl Runner {
                 let due = sleep.deadline();
                 sleep.await;
 
-                let place = attempts.place(&probe, due, schedule.interval, has_hung).await;
-                let attempt = attempts.run(&probe, place, usual).await;
+                let attempt = attempts.make(&probe, due, schedule.interval, must_wait, usual).await;
                 usual = attempt.as_ref().map_or(Duration::ZERO, |attempt| attempt.usual);
-                has_hung = attempt.as_ref().is_none_or(|attempt| attempt.has_hung);
+                answered_at =
+                    attempt.as_ref().filter(|attempt| !attempt.has_hung).map(|_| Instant::now()).or(answered_at);
+                must_wait = attempt.is_none() || answered_at.is_none_or(|at| at.elapsed() > RECENT);
                 pause = REPEAT_PAUSE;
                 let Some(Attempt { verdict, lingering, is_doubtful, .. }) = attempt else { continue };
 
@@ -139,11 +144,12 @@ mod tests {
     use std::sync::Arc;
     use std::time::{Duration, Instant};
 
-    use futures_util::{Stream, StreamExt};
+    use futures_util::{FutureExt as _, Stream, StreamExt};
 
     use super::{Attempts, Runner, START_SPACING, Schedule, StartQueue, until_tick};
     use crate::check::probe::Probe;
     use crate::check::script::Script;
+    use crate::check::tcp::Tcp;
     use crate::check::{Reporter, Status, Verdict};
 
     const BOUND: Duration = Duration::from_secs(20);
@@ -215,6 +221,22 @@ mod tests {
             let report = next(&mut reports).await;
             assert_eq!((report.status, report.output.as_str()), (Status::Passing, ""));
         }
+    }
+
+    #[tokio::test]
+    async fn a_check_that_has_hung_sees_a_recovery_while_all_places_are_taken() {
+        let attempts = Attempts::new(16);
+        attempts.open();
+        let taken: Vec<_> = std::iter::from_fn(|| attempts.places.take(1, true).now_or_never()).collect();
+
+        let target = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = target.local_addr().unwrap().to_string();
+        let probe = Probe::Tcp(Tcp { address, tls: None, timeout: BOUND, networks: Default::default() });
+        let interval = Duration::from_millis(10);
+        let making = attempts.make(&probe, tokio::time::Instant::now(), interval, true, Duration::ZERO);
+
+        let attempt = tokio::time::timeout(BOUND, making).await.unwrap().unwrap();
+        assert_eq!((attempt.verdict.status, taken.len()), (Status::Passing, 12));
     }
 
     #[tokio::test]
