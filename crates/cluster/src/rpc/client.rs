@@ -71,6 +71,11 @@ impl RpcClient {
         self.pool.call(server, spec.name, msgpack::to_vec(&Empty {}).ok()?, timeout).await.ok()
     }
 
+    /// `None` if the server does not answer in time. Empty if it knows no leader.
+    pub(crate) async fn leader_named_by(&self, server: SocketAddr, timeout: Duration) -> Option<String> {
+        msgpack::from_slice(&self.probe(server, &super::LEADER, timeout).await?).ok()
+    }
+
     /// Fails if this command would be refused because of the server's version.
     pub(crate) fn require_support_for(&self, server: SocketAddr, command: &Command) -> Result<(), Error> {
         let args = commands::pack(command).map_err(Error::other)?;

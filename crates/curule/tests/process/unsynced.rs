@@ -51,6 +51,14 @@ fn await_catalog(server: &Agent, passing: &str, added: usize) {
     });
 }
 
+fn make_leader(server: &Agent) {
+    wait_until("the server leads", || {
+        let id = this(server)["Config"]["NodeID"].take();
+        server.post(format!("/v1/operator/raft/transfer-leader?id={}", id.as_str().expect("it has one")), "").send();
+        this(server)["Stats"]["raft"]["state"] == "Leader"
+    });
+}
+
 /// The position of the server that the client on this node has called last.
 fn server_in_use(node: &Node, client: &Agent) -> usize {
     client.get("/v1/kv/any?stale").send();
@@ -117,6 +125,34 @@ fn a_result_goes_to_another_server_if_one_is_silent() {
 }
 
 #[test]
+fn a_result_goes_to_another_server_if_one_cannot_reach_the_leader() {
+    in_own_network("unsynced::a_result_goes_to_another_server_if_one_cannot_reach_the_leader", |net| {
+        let servers = three_with(net, PATIENT);
+        let node = net.node(4);
+        let (home, client) = client_on(&node, &servers);
+        register(&client, "");
+
+        let leads = |server: &&Server| this(&server.process)["Stats"]["raft"]["state"] == "Leader";
+        wait_until("the client uses a follower", || {
+            let used = server_in_use(&node, &client);
+            let is_leader = leads(&&servers[used]);
+            if is_leader {
+                make_leader(&servers[(used + 1) % 3].process);
+            }
+            !is_leader
+        });
+        let leader = servers.iter().find(leads).expect("one of them leads");
+        await_catalog(&leader.process, "123", 0);
+
+        let used = server_in_use(&node, &client);
+        servers[used].node.block_rpc(&format!("{}/32", leader.node.address()));
+        order(&client, "check/fail/service:1");
+        home.logged("the server in use does not answer; trying another");
+        await_catalog(&leader.process, "23", 0);
+    });
+}
+
+#[test]
 fn a_wiped_server_that_leads_alone_gets_no_write() {
     in_own_network("unsynced::a_wiped_server_that_leads_alone_gets_no_write", |net| {
         let mut servers = three_with(net, PATIENT);
@@ -125,12 +161,7 @@ fn a_wiped_server_that_leads_alone_gets_no_write() {
 
         // The followers forward to its address too.
         let used = server_in_use(&node, &client);
-        wait_until("the client's server leads", || {
-            let server = &servers[used].process;
-            let id = this(server)["Config"]["NodeID"].take();
-            server.post(format!("/v1/operator/raft/transfer-leader?id={}", id.as_str().unwrap()), "").send();
-            this(server)["Stats"]["raft"]["state"] == "Leader"
-        });
+        make_leader(&servers[used].process);
 
         let lost = servers.remove(used);
         client.signal(Signal::SIGSTOP);

@@ -32,7 +32,7 @@ impl Migration {
 
     /// The address of the leader that this server knows; empty if it knows none.
     pub(super) async fn leader_known_to(&self, server: SocketAddr) -> Option<String> {
-        wire::msgpack::from_slice(&self.server.client().probe(server, &rpc::LEADER, PROBE_TIMEOUT).await?).ok()
+        self.server.client().leader_named_by(server, PROBE_TIMEOUT).await
     }
 
     /// The end of a Consul server's log.

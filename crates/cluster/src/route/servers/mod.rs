@@ -185,6 +185,6 @@ impl Route {
 
     /// `None` if the server does not answer in time. Empty if it knows no leader.
     async fn leader_named_by(&self, address: SocketAddr) -> Option<String> {
-        wire::msgpack::from_slice(&self.client.probe(address, &rpc::LEADER, LEADER_TIMEOUT).await?).ok()
+        self.client.leader_named_by(address, LEADER_TIMEOUT).await
     }
 }

@@ -1,6 +1,6 @@
-//! Moves an urgent call away from a server that gossips, but is silent on its RPC port.
+//! Moves an urgent call away from a server that gossips, but is silent on its RPC port or cannot reach the leader.
 //!
-//! Invariants: a call leaves its server only if that answers no ping while another one does.
+//! Invariants: a call leaves its server only if that fails a probe which another one passes.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -9,14 +9,20 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use super::Servers;
+use crate::route::endpoint::Endpoint as _;
+use crate::route::index::LeaderIndex;
 use crate::route::router::KnownServer;
 use crate::rpc::{self, RpcClient};
 
 /// How long a call may take before the servers are pinged. The pause doubles with each further round.
 const PATIENCE: Duration = Duration::from_millis(400);
 const PING_TIMEOUT: Duration = Duration::from_millis(600);
-/// On a slow link, a large call delays the pings of its own connection. It must not move for ever.
-const MOVE_INTERVAL_MIN: Duration = Duration::from_secs(30);
+/// After this time, the probe is a call that the server must pass on to the leader.
+const FORWARDING_PATIENCE: Duration = Duration::from_secs(1);
+/// On a slow link, a large call delays the pings of its own connection. It must not move for ever, so the rest after a
+/// move doubles up to the maximum.
+const REST_MIN: Duration = Duration::from_secs(2);
+const REST_MAX: Duration = Duration::from_secs(30);
 
 /// What the calls of one agent share.
 #[derive(Debug, Default)]
@@ -25,6 +31,8 @@ pub(super) struct Rounds {
     next: Option<Instant>,
     /// The servers that the last round has given up, and when.
     left: Option<(Vec<SocketAddr>, Instant)>,
+    /// The pause after that move.
+    rest: Duration,
 }
 
 impl Servers {
@@ -34,11 +42,11 @@ impl Servers {
         let mut pause = PATIENCE;
         loop {
             sleep(pause).await;
-            pause = (2 * pause).min(MOVE_INTERVAL_MIN);
+            pause = (2 * pause).min(REST_MAX);
 
             let mut rounds = self.0.silence.lock().await;
             if rounds.next.is_none_or(|next| next <= Instant::now()) {
-                self.ping_all(client, address, &mut rounds).await;
+                self.ping_all(client, address, began.elapsed(), &mut rounds).await;
             }
             if rounds.left.as_ref().is_some_and(|(servers, at)| *at > began && servers.contains(&address)) {
                 return;
@@ -46,8 +54,11 @@ impl Servers {
         }
     }
 
-    async fn ping_all(&self, client: &RpcClient, doubted: SocketAddr, rounds: &mut Rounds) {
-        let is_silent = async |server| client.probe(server, &rpc::PING, PING_TIMEOUT).await.is_none();
+    async fn ping_all(&self, client: &RpcClient, doubted: SocketAddr, waited: Duration, rounds: &mut Rounds) {
+        // During an election, no server could pass a call on.
+        let tests_forwarding = waited >= FORWARDING_PATIENCE && names_leader(client, doubted).await;
+        let probe = if tests_forwarding { &LeaderIndex::SPEC } else { &rpc::PING };
+        let is_silent = async |server| client.probe(server, probe, PING_TIMEOUT).await.is_none();
         let mut others = self.addresses(KnownServer::is_healthy);
         others.retain(|server| *server != doubted);
 
@@ -71,6 +82,14 @@ impl Servers {
             self.failed(*server);
             self.set_contact(*server, false);
         }
-        *rounds = Rounds { next: Some(Instant::now() + MOVE_INTERVAL_MIN), left: Some((left, Instant::now())) };
+
+        let now = Instant::now();
+        let has_moved_lately = rounds.left.as_ref().is_some_and(|(_, at)| now < *at + 3 * REST_MAX);
+        let rest = if has_moved_lately { (2 * rounds.rest).min(REST_MAX) } else { REST_MIN };
+        *rounds = Rounds { next: Some(now + rest), left: Some((left, now)), rest };
     }
+}
+
+async fn names_leader(client: &RpcClient, server: SocketAddr) -> bool {
+    client.leader_named_by(server, PING_TIMEOUT).await.is_some_and(|leader| !leader.is_empty())
 }
