@@ -1,4 +1,4 @@
-//! Child processes of `lock` and `watch`.
+//! Child processes of `lock`, `watch` and `services run`.
 //!
 //! Invariants: a child inherits our streams unless the caller changes them; errors are worded as in Go.
 //! Not here: when to start or kill one.

@@ -5,6 +5,7 @@ mod maintenance;
 mod members;
 mod monitor;
 mod pool;
+mod run;
 mod services;
 
 use std::collections::BTreeMap;
@@ -47,6 +48,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     services::GROUP,
     services::DEREGISTER,
     services::REGISTER,
+    run::RUN,
 ];
 
 fn info(invocation: &mut Invocation<'_>) -> Exit {

@@ -16,7 +16,7 @@ const DEREGISTER_FLAGS: &[Flag] = &[
     Flag::new("node", Kind::Text, "With -anywhere or -external, the node of the service, if its ID does not tell."),
 ];
 
-const REGISTER_FLAGS: &[Flag] = &[
+pub(super) const SERVICE_FLAGS: &[Flag] = &[
     Flag::new("id", Kind::Text, "ID of the service; otherwise its name."),
     Flag::new("name", Kind::Text, "Name of the service; instead of files."),
     Flag::new("address", Kind::Text, "Address of the service; otherwise the node's."),
@@ -30,6 +30,9 @@ const REGISTER_FLAGS: &[Flag] = &[
         "A further address of the service, written name=host:port. May be given several times.",
     ),
     Flag::new("kind", Kind::Text, "Kind of the service, such as connect-proxy."),
+];
+
+const REGISTER_FLAGS: &[Flag] = &[
     Flag::new(
         "external",
         Kind::Bool,
@@ -64,7 +67,7 @@ pub(super) const REGISTER: Command = Command {
     shape: "[options] [FILE...]",
     about: "Registers services with the agent: those defined in files as the agent's configuration\nwould define them \
             (HCL or JSON), or the one that the flags describe. They stay until\nderegistered.",
-    flags: &[REGISTER_FLAGS, CLIENT, SERVER, NAMESPACE, PARTITION],
+    flags: &[SERVICE_FLAGS, REGISTER_FLAGS, CLIENT, SERVER, NAMESPACE, PARTITION],
     run: Some(register),
 };
 
@@ -72,7 +75,12 @@ pub(super) fn text_of<'a>(body: &'a Value, name: &str) -> &'a str {
     body.get(name).and_then(Value::as_str).unwrap_or_default()
 }
 
-fn from_files(invocation: &mut Invocation<'_>) -> Result<Vec<Value>, CommandError> {
+/// The ID that the agent gives to this service.
+pub(super) fn id_of(body: &Value) -> &str {
+    Some(text_of(body, "ID")).filter(|id| !id.is_empty()).unwrap_or_else(|| text_of(body, "Name"))
+}
+
+pub(super) fn from_files(invocation: &mut Invocation<'_>) -> Result<Vec<Value>, CommandError> {
     let read = (invocation.program.read_services)(&invocation.parsed.arguments);
     let definitions = read.map_err(|error| format!("Error: {error}"))?;
     for warning in definitions.warnings {
@@ -103,7 +111,7 @@ fn deregister(invocation: &mut Invocation<'_>) -> Exit {
     }
     for body in bodies {
         let name = text_of(&body, "Name");
-        let id = Some(text_of(&body, "ID")).filter(|id| !id.is_empty()).unwrap_or(name);
+        let id = id_of(&body);
         if id.is_empty() {
             continue;
         }
@@ -147,7 +155,7 @@ fn register(invocation: &mut Invocation<'_>) -> Exit {
 }
 
 /// The service described by the flags, with only the fields that they set.
-fn from_flags(invocation: &Invocation<'_>) -> Result<Value, CommandError> {
+pub(super) fn from_flags(invocation: &Invocation<'_>) -> Result<Value, CommandError> {
     let parsed = &invocation.parsed;
     let mut body = Map::new();
     for (flag, name) in

@@ -125,6 +125,7 @@ mod reused_responses;
 mod samples;
 mod secrets;
 mod servers_away;
+mod services_run;
 mod shared_responses;
 mod signals;
 mod socket_activation;

@@ -12,7 +12,7 @@ use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 
 /// A shell reports a process that a signal has ended as this plus the signal's number.
-const SIGNALED: i32 = 128;
+pub(super) const SIGNALED: i32 = 128;
 
 /// Returns the agent's exit code, or `None` at once unless this is process 1.
 #[must_use]

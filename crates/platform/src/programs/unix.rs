@@ -71,6 +71,11 @@ impl Child {
         command.spawn().map(Child)
     }
 
+    /// Like `dependent`, but in a [`Group`] of its own, which Ctrl-C does not reach. On Windows it does.
+    pub fn shielded(mut command: Command) -> io::Result<Child> {
+        command.process_group(0).spawn().map(Child)
+    }
+
     /// `None` once it was waited for.
     #[must_use]
     pub fn id(&self) -> Option<u32> {
@@ -98,11 +103,16 @@ impl Child {
     }
 }
 
-/// A program of [`Child::with_output`], and all that it has started.
+/// A program of [`Child::with_output`] or [`Child::shielded`], and all that it has started.
 #[derive(Debug)]
 pub struct Group(Pid);
 
 impl Group {
+    /// Asks its programs to end. Windows cannot ask, and kills them.
+    pub fn terminate(&self) -> io::Result<()> {
+        Ok(killpg(self.0, Raw::SIGTERM)?)
+    }
+
     /// Fails if the group has ended by itself.
     pub fn kill(&self) -> io::Result<()> {
         Ok(killpg(self.0, Raw::SIGKILL)?)
@@ -139,6 +149,12 @@ fn inheritable_file() -> io::Result<File> {
         _ => nix::unistd::dup(tempfile::tempfile()?),
     };
     Ok(descriptor?.into())
+}
+
+/// The exit code as a shell reports it.
+#[must_use]
+pub fn exit_code(status: ExitStatus) -> i32 {
+    status.code().or_else(|| Some(super::init::SIGNALED + status.signal()?)).unwrap_or(1)
 }
 
 pub(super) fn signal_that_ended(status: ExitStatus) -> Option<String> {

@@ -100,6 +100,10 @@ impl Child {
         CommandWrap::from(command).wrap(KillOnDrop).wrap(JobObject).spawn().map(Child)
     }
 
+    pub fn shielded(command: Command) -> io::Result<Child> {
+        Child::dependent(command)
+    }
+
     #[must_use]
     pub fn id(&self) -> Option<u32> {
         self.0.id()
@@ -127,9 +131,18 @@ impl Child {
 pub struct Group(JobObjectHandle);
 
 impl Group {
+    pub fn terminate(&self) -> io::Result<()> {
+        self.kill()
+    }
+
     pub fn kill(&self) -> io::Result<()> {
         self.0.terminate(1)
     }
+}
+
+#[must_use]
+pub fn exit_code(status: ExitStatus) -> i32 {
+    status.code().unwrap_or(1)
 }
 
 /// The console has sent its event to the child already.

@@ -1,0 +1,181 @@
+//! `services run` registers a program while it runs, and takes it out of discovery before it stops it.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::os::unix::process::CommandExt as _;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::Pid;
+use serde_json::Value;
+
+use crate::harness::{Home, Process, wait_until};
+
+/// `services run` in a process group of its own, as a shell would start it.
+struct Run {
+    child: Child,
+    folder: PathBuf,
+}
+
+impl Run {
+    /// The script runs in `folder`. The run's errors go to the file `errors` there.
+    fn start(home: &Home, http: SocketAddr, folder: &str, arguments: &[&str], script: &str) -> Run {
+        let folder = home.path().join(folder);
+        fs::create_dir(&folder).expect("it is new");
+
+        let child = Command::new("env")
+            .args(["--default-signal", env!("CARGO_BIN_EXE_curule"), "services", "run"])
+            .arg(format!("-http-addr={http}"))
+            .args(arguments)
+            .args(["--", "sh", "-c", script])
+            .current_dir(&folder)
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(fs::File::create(folder.join("errors")).expect("the folder exists"))
+            .process_group(0)
+            .spawn();
+        Run { child: child.expect("the binary was built"), folder }
+    }
+
+    fn has(&self, file: &str) -> bool {
+        self.folder.join(file).exists()
+    }
+
+    fn errors(&self) -> String {
+        fs::read_to_string(self.folder.join("errors")).expect("it was created")
+    }
+
+    /// A terminal sends Ctrl-C to the whole group.
+    fn signal(&self, signal: Signal) {
+        killpg(Pid::from_raw(self.child.id().cast_signed()), signal).expect("it runs");
+    }
+
+    fn exit_code(&mut self) -> Option<i32> {
+        wait_until("the run ends", || self.child.try_wait().expect("it is our child").is_some());
+        self.child.wait().expect("it has ended").code()
+    }
+}
+
+impl Drop for Run {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// It records its start and the request to stop, and then exits with 7.
+const PROGRAM: &str = "trap 'touch stopped; exit 7' TERM INT; touch started; for _ in $(seq 1200); do sleep 0.1; done";
+
+fn instances(agent: &Process, query: &str) -> Vec<Value> {
+    agent.get(format!("/v1/health/service/web?{query}")).json().as_array().expect("it is a list").clone()
+}
+
+fn await_passing(agent: &Process, port: u64) {
+    wait_until("the instance passes", || instances(agent, "passing").iter().any(|it| it["Service"]["Port"] == port));
+}
+
+#[test]
+fn the_instance_leaves_discovery_before_the_program_stops() {
+    let home = Home::dev();
+    let agent = home.start();
+
+    for signal in [Signal::SIGINT, Signal::SIGTERM] {
+        let mut run = Run::start(&home, agent.http, signal.as_str(), &["-name=web", "-port=80", "-drain=1h"], PROGRAM);
+        await_passing(&agent, 80);
+        wait_until("the program runs", || run.has("started"));
+
+        run.signal(signal);
+        wait_until("the instance is critical", || instances(&agent, "passing").is_empty());
+        assert_eq!((instances(&agent, "").len(), run.has("stopped")), (1, false));
+
+        run.signal(signal);
+        assert_eq!(run.exit_code(), Some(7));
+        assert!(run.has("stopped") && instances(&agent, "").is_empty());
+    }
+}
+
+#[test]
+fn the_end_of_the_program_is_passed_on() {
+    let home = Home::dev();
+    let agent = home.start();
+    let file = home.write("web.hcl", r#"service { name = "web" check { ttl = "1m" } }"#).display().to_string();
+
+    assert_eq!(Run::start(&home, agent.http, "exit", &[&file], "exit 3").exit_code(), Some(3));
+    assert!(instances(&agent, "").is_empty());
+
+    let arguments = ["-name=web", "-drain=0s", "-grace=100ms"];
+    let mut deaf = Run::start(&home, agent.http, "deaf", &arguments, "trap '' TERM; touch started; sleep 120");
+    wait_until("the program runs", || deaf.has("started"));
+    deaf.signal(Signal::SIGTERM);
+    assert_eq!(deaf.exit_code(), Some(137));
+    assert!(instances(&agent, "").is_empty());
+}
+
+#[test]
+fn the_program_outlasts_an_agent_that_forgets_it() {
+    let home = Home::dev();
+    let agent = home.start();
+    let http = agent.http;
+    let run = Run::start(&home, http, "run", &["-name=web", "-port=80"], PROGRAM);
+    await_passing(&agent, 80);
+
+    agent.put("/v1/agent/service/deregister/web", "").status(200);
+    await_passing(&agent, 80);
+
+    agent.crash();
+    wait_until("the run misses the agent", || run.errors().contains("will retry"));
+    let late = Run::start(&home, http, "late", &["-name=other"], PROGRAM);
+    wait_until("a program starts without the agent", || late.has("started"));
+    assert!(!run.has("stopped"));
+}
+
+#[test]
+fn a_replaced_run_leaves_its_successor_alone() {
+    let home = Home::dev();
+    let agent = home.start();
+    let mut old = Run::start(&home, agent.http, "old", &["-name=web", "-port=80", "-drain=0s"], PROGRAM);
+    await_passing(&agent, 80);
+
+    let _new = Run::start(&home, agent.http, "new", &["-name=web", "-port=81"], PROGRAM);
+    await_passing(&agent, 81);
+    wait_until("the old run notices", || old.errors().contains("has replaced"));
+    let before = instances(&agent, "passing");
+
+    old.signal(Signal::SIGTERM);
+    assert_eq!(old.exit_code(), Some(7));
+    assert_eq!(instances(&agent, "passing"), before);
+}
+
+#[test]
+fn a_killed_run_ends_its_program_and_its_instance() {
+    let home = Home::dev();
+    let agent = home.start();
+    let run = Run::start(&home, agent.http, "run", &["-name=web", "-port=80"], PROGRAM);
+    await_passing(&agent, 80);
+    wait_until("the program runs", || run.has("started"));
+
+    run.signal(Signal::SIGKILL);
+    wait_until("the program ends", || run.has("stopped"));
+    wait_until("the instance is critical", || instances(&agent, "passing").is_empty());
+}
+
+#[test]
+fn bad_input_starts_no_program() {
+    let home = Home::dev();
+    let agent = home.start();
+    let cases: [(&[&str], &str); 5] = [
+        (&[], "Give -name or a definition file"),
+        (&["-name=web", "-check=/health"], "needs -port"),
+        (&["-port=80", "web.hcl"], "-port needs -name"),
+        (&["-name=web", "-drain=-1s"], "must not be negative"),
+        (&["-name=web", "-meta=consul-key=1"], "Error registering service \"web\""),
+    ];
+
+    for (at, (arguments, error)) in cases.into_iter().enumerate() {
+        let mut run = Run::start(&home, agent.http, &at.to_string(), arguments, PROGRAM);
+        assert_eq!((run.exit_code(), run.has("started")), (Some(1), false), "{arguments:?}");
+        assert!(run.errors().contains(error), "{}", run.errors());
+    }
+    assert!(instances(&agent, "").is_empty());
+}
