@@ -199,7 +199,8 @@ fn running_server_writes_its_id_again_into_an_emptied_directory() {
 #[test]
 fn servers_that_return_after_a_recovery_join_the_recovered_cluster() {
     let mut servers = Fixture::servers(3).start_for_faults();
-    wait_until("the cluster has its feature level", || servers.iter().any(|(home, _)| home.log().contains("is now 9")));
+    let latest = format!("is now {}", state::Level::LATEST);
+    wait_until("the cluster has its feature level", || servers.iter().any(|(home, _)| home.log().contains(&latest)));
     let survivor = stop_follower(&mut servers);
     let id = fs::read_to_string(survivor.data_dir().join("node-id")).unwrap();
     let peers = json!([{"id": id, "address": "127.0.0.1:1"}]).to_string();

@@ -36,7 +36,13 @@ pub(crate) struct Saved {
 impl Recording {
     pub(crate) fn all(prefix: &str) -> Vec<Recording> {
         let dir = std::env::var("RECORDINGS").unwrap_or_else(|_| "tests/recorded_logs".to_owned());
-        files(dir.as_ref(), prefix).into_iter().map(Recording::unpack).collect()
+
+        // `level-1` does not name `level-10`.
+        let is_longer_number = |file: &PathBuf| {
+            let name = file.file_name().unwrap_or_default().to_string_lossy();
+            name[prefix.len()..].starts_with(|next: char| next.is_ascii_digit())
+        };
+        files(dir.as_ref(), prefix).into_iter().filter(|file| !is_longer_number(file)).map(Recording::unpack).collect()
     }
 
     fn unpack(file: PathBuf) -> Recording {
