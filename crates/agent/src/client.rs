@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use cluster::Servers;
 use cluster::route::router::KnownServer;
+use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use gossip::serf::consul;
 use gossip::serf::identity::{Allegiance, Choice, Identity};
@@ -25,6 +26,10 @@ const STARTING: Duration = Duration::from_secs(10);
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// A side that has served beside another gets its agents back if it returns within this time.
 const HOME_PATIENCE: Duration = Duration::from_secs(300);
+/// How long a new agent that knows one server waits for the other addresses of `retry_join`.
+const SECOND_SERVER_WAIT: Duration = Duration::from_millis(500);
+/// After a rebuild, about 100 agents join the servers in a second.
+const GREETING_SPREAD_PER_MEMBER: Duration = Duration::from_millis(10);
 
 /// What an agent finds out about its side when a second one appears.
 enum Fate {
@@ -35,18 +40,58 @@ enum Fate {
 }
 
 impl Agent {
-    /// Keeps the list of servers in sync with gossip, and in a good order, until the agent stops.
-    pub async fn keep_servers_known(self, servers: Servers) {
+    /// Keeps the list of servers in sync with gossip, and in a good order, until the agent stops. `joins_several`
+    /// says whether `retry_join` has more than one address.
+    pub async fn keep_servers_known(self, servers: Servers, joins_several: bool) {
+        if joins_several && self.saved_allegiance().side.is_none() {
+            self.await_second_server().await;
+        }
+
         let followed = watch::Sender::new(Followed { allegiance: self.saved_allegiance(), members_before: 0 });
         let saving = self.keep_allegiance_saved(followed.subscribe());
         let announcing = self.keep_cluster_announced(followed.subscribe());
 
         tokio::select! {
             () = self.follow_servers(&servers, &followed) => {}
+            () = self.greet_successors(&servers) => {}
             () = saving => {}
             () = announcing => {}
             () = self.cluster().tend_servers(|| self.lan_view().map_or(0, |members| members.len())) => {}
             () = self.stopped() => {}
+        }
+    }
+
+    /// The first server that a new agent meets may have lost its cluster, and lead alone.
+    async fn await_second_server(&self) {
+        let count = || self.lan_view().unwrap_or_default().iter().filter_map(consul::server).count();
+        let at_least = async |wanted| {
+            while count() < wanted {
+                self.shared.servers_changed.notified().await;
+            }
+        };
+
+        tokio::select! {
+            _ = at_least(1).then(|()| tokio::time::timeout(SECOND_SERVER_WAIT, at_least(2))) => {}
+            () = self.stopped() => {}
+        }
+    }
+
+    /// Rebuilt servers do not know this agent, and answer its probes. It would keep their old identity for a minute, and
+    /// follow any old server that returns.
+    async fn greet_successors(&self, servers: &Servers) {
+        let mut successors = servers.successors();
+        while successors.changed().await.is_ok() {
+            let members = self.lan_view().unwrap_or_default();
+            tokio::time::sleep(GREETING_SPREAD_PER_MEMBER.mul_f64(members.len() as f64 * rand::random::<f64>())).await;
+
+            let successor = *successors.borrow_and_update();
+            let is_successor =
+                |member: &&Member| consul::server(member).is_some_and(|it| Some(it.address) == successor);
+            if let Some(member) = members.iter().find(is_successor) {
+                // The next push/pull does the same.
+                let _ = self.join(&[member.address.to_string()], false).await;
+                tokio::time::sleep(PROBE_INTERVAL).await;
+            }
         }
     }
 
@@ -91,6 +136,7 @@ impl Agent {
             if let Some((answers, id)) = self.cluster().client_answers().zip(choice.allegiance.cluster) {
                 answers.handle(answers::Input::Cluster(id.to_string()));
             }
+            servers.expect_side(choice.allegiance.side);
             servers.follow(known);
             self.note_servers_up(&mut up, names);
             tokio::select! {

@@ -137,9 +137,10 @@ impl Role {
         let agent = Agent::start(settings::agent(runtime, node_id), settings::reloadable(runtime), cluster)?;
         let gossip = settings::gossip(runtime, node_id, None);
         let outage = settings::outage(runtime, &gossip.lan.join);
+        let joins_several = gossip.lan.join.addresses.len() > 1;
         agent.start_gossip(gossip).await?;
         agent.prepare_for_outages(outage).await;
-        tokio::spawn(agent.clone().keep_servers_known(servers));
+        tokio::spawn(agent.clone().keep_servers_known(servers, joins_several));
         Ok(Role::Client { agent })
     }
 

@@ -210,11 +210,9 @@ impl Path<'_> {
         let mut client = route.client.clone();
         let vetting = match self {
             Path::Datacenter(datacenter) => return (datacenter.client.clone(), None),
-            Path::Client(servers) => servers.vetter().guard(&mut client, address, || servers.addresses(|_| true)),
+            Path::Client(servers) => servers.vetter().guard(&mut client, address, || servers.expected()),
             Path::Server(server) if server.relays() => None,
-            Path::Server(server) => server.parts.vetter.guard(&mut client, address, || {
-                server.raft_configuration().iter().filter_map(|peer| peer.address.parse().ok()).collect()
-            }),
+            Path::Server(server) => server.parts.vetter.guard(&mut client, address, || server.expected()),
         };
         (client, vetting)
     }

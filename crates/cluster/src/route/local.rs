@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use acl::Authorizer;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, TryFutureExt as _};
-use server::{CacheableResult, QueryResult, ReadOptions, Registration, Server};
+use server::{CacheableResult, QueryResult, ReadOptions, Registration, Server, Side};
 use state::Topic;
 use state::{Command, Outcome, ReadSet, State};
 
@@ -17,7 +17,7 @@ use super::endpoint::Endpoint;
 use super::federation::{Federation, FederationSettings, Resolver};
 use super::relay;
 use super::router::{Leader, View};
-use super::servers::Vetter;
+use super::servers::{Expected, Vetter};
 use crate::rpc::audit::{self, Object};
 use crate::rpc::limits::{RequestLimiter, RequestLimits};
 use crate::rpc::{self, AnyRpcQuery, RpcClient, RpcQuery};
@@ -99,6 +99,13 @@ impl LocalServer {
     /// them at another server.
     pub fn mark_left(&self) {
         self.parts.has_left.store(true, Ordering::Relaxed);
+    }
+
+    /// The servers that this one may forward to.
+    pub(super) fn expected(&self) -> Expected {
+        let servers = self.raft_configuration().iter().filter_map(|peer| peer.address.parse().ok()).collect();
+        let side = if let Side::Of(side) = self.position().borrow().identity.side { Some(side) } else { None };
+        Expected { servers, side }
     }
 
     pub(crate) fn view(&self) -> View<'static> {

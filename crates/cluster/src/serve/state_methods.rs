@@ -4,7 +4,7 @@
 
 use bridge::Position;
 use serde::Serialize;
-use server::ReadMode;
+use server::{ReadMode, Side};
 use state::ca::CaRoots;
 use state::prepared_query::PreparedQueryExecute;
 use state::{Command, Level};
@@ -18,6 +18,7 @@ use crate::features::peering::{self, PeeringQuery};
 use crate::features::{autopilot, feature_gate, raft, replication};
 use crate::route::endpoint::Endpoint;
 use crate::route::index;
+use crate::route::servers::PeersQuestion;
 use crate::rpc::client::Renewal;
 use crate::rpc::commands::{self, Decode, assign_new_ids, pack_outcome};
 use crate::rpc::envelope::{Meta, pack_answer};
@@ -253,6 +254,12 @@ async fn leader(call: Call) -> Result<String, Error> {
 }
 
 async fn peers(call: Call) -> Result<Vec<String>, Error> {
+    let own_side = call.server().position().borrow().identity.side;
+    let expected = call.read::<PeersQuestion>().unwrap_or_default().side;
+    if expected.is_some_and(|side| ![Side::Of(side), Side::Unknown].contains(&own_side)) {
+        return Ok(Vec::new());
+    }
+
     Ok(call.server().raft_configuration().into_iter().map(|peer| peer.address).collect())
 }
 

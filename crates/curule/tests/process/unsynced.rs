@@ -175,3 +175,26 @@ fn a_wiped_server_that_leads_alone_gets_no_write() {
         stray.get("/v1/kv/order").status(404);
     });
 }
+
+#[test]
+fn a_wiped_server_gets_no_write_while_a_second_one_is_down() {
+    in_own_network("unsynced::a_wiped_server_gets_no_write_while_a_second_one_is_down", |net| {
+        let mut servers = three_with(net, PATIENT);
+        let node = net.node(4);
+        let (_home, client) = client_on(&node, &servers);
+
+        let lost = servers.remove(server_in_use(&node, &client));
+        client.signal(Signal::SIGSTOP);
+        lost.process.crash();
+        servers.remove(0).process.crash();
+        let wiped =
+            home_on(&lost.node, "wiped").flag("-server").flag("-bootstrap-expect=1").flag("-serf-lan-port=9301");
+        let stray = wiped.start();
+        client.signal(Signal::SIGCONT);
+
+        for _ in 0..2 {
+            client.put("/v1/kv/order", "1").status(500);
+        }
+        stray.get("/v1/kv/order").status(404);
+    });
+}

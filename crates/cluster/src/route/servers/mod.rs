@@ -20,7 +20,7 @@ pub(crate) use self::datacenters::Datacenter;
 pub use self::datacenters::Datacenters;
 use self::leader::Demand;
 use self::order::Order;
-pub(crate) use self::strays::{Vetter, Vetting};
+pub(crate) use self::strays::{Expected, PeersQuestion, Vetter, Vetting};
 use super::router::{Contact, KnownServer};
 use crate::{Route, rpc};
 
@@ -45,6 +45,8 @@ struct List {
     /// Held during a round of pings, so that slow calls share it.
     silence: tokio::sync::Mutex<silence::Rounds>,
     vetter: Vetter,
+    /// The side that gossip shows for these servers.
+    side: parking_lot::Mutex<Option<u64>>,
 }
 
 impl Default for Servers {
@@ -55,6 +57,7 @@ impl Default for Servers {
             demand: Demand::default(),
             silence: tokio::sync::Mutex::default(),
             vetter: Vetter::default(),
+            side: parking_lot::Mutex::default(),
         }))
     }
 }
@@ -63,6 +66,21 @@ impl Servers {
     /// Updates the list from gossip.
     pub fn follow(&self, known: Vec<KnownServer>) {
         self.update(|order| order.follow(known, &mut rand::rng()));
+    }
+
+    /// Sets the side that new connections expect.
+    pub fn expect_side(&self, side: Option<u64>) {
+        *self.0.side.lock() = side;
+    }
+
+    /// Changes when a server turns out to have replaced the expected side.
+    #[must_use]
+    pub fn successors(&self) -> watch::Receiver<Option<SocketAddr>> {
+        self.0.vetter.successor.subscribe()
+    }
+
+    pub(crate) fn expected(&self) -> Expected {
+        Expected { servers: self.addresses(|_| true), side: *self.0.side.lock() }
     }
 
     /// The server for the next request.

@@ -1,6 +1,7 @@
 //! Keeps calls away from a server that has lost its cluster, before gossip or an election can tell.
 //!
 //! Such a server may lead alone at its old address. So each new connection begins with a question for Raft's peers.
+//! The question names the caller's side. A server on another side answers that it has no peers.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -9,14 +10,15 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared, WeakShared, join_all};
 use net::rpc::CallError;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 use wire::msgpack;
-use wire::rpc::Empty;
 
 use crate::Error;
 use crate::rpc::{self, RpcClient};
 
-/// With fewer servers, the others are no majority.
-const SERVERS_MIN: usize = 3;
+/// A single server has no others to compare it with.
+const SERVERS_MIN: usize = 2;
 /// As long as connecting may take.
 const OWN_TIMEOUT: Duration = Duration::from_secs(10);
 const OTHERS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -27,51 +29,87 @@ pub(crate) type Vetting = Shared<BoxFuture<'static, Result<(), Error>>>;
 /// The questions under way. All calls that wait for one server share its question.
 type Vettings = BTreeMap<SocketAddr, WeakShared<BoxFuture<'static, Result<(), Error>>>>;
 
+/// The arguments of `Status.Peers`. Consul and older releases ignore them.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct PeersQuestion {
+    pub side: Option<u64>,
+}
+
+/// The servers that the caller expects.
+pub(crate) struct Expected {
+    pub servers: Vec<SocketAddr>,
+    pub side: Option<u64>,
+}
+
 #[derive(Debug, Default)]
-pub(crate) struct Vetter(parking_lot::Mutex<Vettings>);
+pub(crate) struct Vetter {
+    running: parking_lot::Mutex<Vettings>,
+    /// The last server that was used although it is on another side, because no other one is on ours.
+    pub(super) successor: watch::Sender<Option<SocketAddr>>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Verdict {
+    Use,
+    Skip,
+    /// The servers were rebuilt or recovered, and gossip has not told yet.
+    UseSuccessor,
+}
 
 impl Vetter {
-    /// Returns what a call must wait for, if its connection is new. `servers` lists the whole cluster.
+    /// Returns what a call must wait for, if its connection is new.
     pub(crate) fn guard(
         &self,
         client: &mut RpcClient,
         address: SocketAddr,
-        servers: impl FnOnce() -> Vec<SocketAddr>,
+        expected: impl FnOnce() -> Expected,
     ) -> Option<Vetting> {
         let vetting =
-            if client.pool.is_vetted(address) { None } else { Some(self.start(client, address, servers())?) };
+            if client.pool.is_vetted(address) { None } else { Some(self.start(client, address, expected())?) };
         client.pool.require_vetting();
         vetting
     }
 
-    fn start(&self, client: &RpcClient, address: SocketAddr, mut servers: Vec<SocketAddr>) -> Option<Vetting> {
-        if servers.len() < SERVERS_MIN {
+    fn start(&self, client: &RpcClient, address: SocketAddr, mut expected: Expected) -> Option<Vetting> {
+        if expected.servers.len() < SERVERS_MIN {
             return None;
         }
-        servers.retain(|server| *server != address);
+        expected.servers.retain(|server| *server != address);
 
-        let mut all = self.0.lock();
+        let mut all = self.running.lock();
         all.retain(|_, shared| shared.upgrade().is_some_and(|shared| shared.peek().is_none()));
         all.get(&address).and_then(WeakShared::upgrade).or_else(|| {
-            let shared = vet(client.clone(), address, servers).boxed().shared();
+            let shared = vet(client.clone(), address, expected, self.successor.clone()).boxed().shared();
             all.extend(shared.downgrade().map(|weak| (address, weak)));
             Some(shared)
         })
     }
 }
 
-async fn vet(client: RpcClient, address: SocketAddr, others: Vec<SocketAddr>) -> Result<(), Error> {
-    let is_alone = match peers_of(&client, address, OWN_TIMEOUT).await {
-        Ok(peers) => peers < 2,
-        Err(CallError::Remote(_)) => false,
+async fn vet(
+    client: RpcClient,
+    address: SocketAddr,
+    others: Expected,
+    successor: watch::Sender<Option<SocketAddr>>,
+) -> Result<(), Error> {
+    let question = PeersQuestion { side: others.side };
+    let own_size = match peers_of(&client, address, question, OWN_TIMEOUT).await {
+        Ok(size) => Some(size),
+        Err(CallError::Remote(_)) => None,
         // The call itself has not been sent.
         Err(error) => return Err(Error::Unreachable(error.to_string())),
     };
 
-    if is_alone {
-        let answers = join_all(others.iter().map(|other| peers_of(&client, *other, OTHERS_TIMEOUT))).await;
-        if have_majority(&answers.into_iter().flatten().collect::<Vec<_>>()) {
-            return Err(Error::Unreachable(format!("the server at {address} is not in the cluster of the others")));
+    if let Some(own_size) = own_size.filter(|size| *size < 2) {
+        let asking = others.servers.iter().map(|other| peers_of(&client, *other, question, OTHERS_TIMEOUT));
+        let sizes: Vec<_> = join_all(asking).await.into_iter().flatten().collect();
+        match judge(own_size, &sizes) {
+            Verdict::Use => {}
+            Verdict::UseSuccessor => drop(successor.send_replace(others.side.and(Some(address)))),
+            Verdict::Skip => {
+                return Err(Error::Unreachable(format!("the server at {address} is not in the cluster of the others")));
+            }
         }
     }
 
@@ -80,25 +118,44 @@ async fn vet(client: RpcClient, address: SocketAddr, others: Vec<SocketAddr>) ->
 }
 
 /// The size of a server's Raft configuration.
-async fn peers_of(client: &RpcClient, server: SocketAddr, timeout: Duration) -> Result<usize, CallError> {
-    let args = msgpack::to_vec(&Empty {}).expect("it is empty");
+async fn peers_of(
+    client: &RpcClient,
+    server: SocketAddr,
+    question: PeersQuestion,
+    timeout: Duration,
+) -> Result<usize, CallError> {
+    let args = msgpack::to_vec(&question).expect("it has only a number");
     let answer = client.pool.call(server, rpc::PEERS.name, args, timeout).await?;
     Ok(msgpack::from_slice::<Vec<String>>(&answer).map_or(0, |peers| peers.len()))
 }
 
-/// Whether servers with configurations of these sizes are the majority of a cluster of several.
-fn have_majority(sizes: &[usize]) -> bool {
-    let members = || sizes.iter().filter(|size| **size > 1);
-    members().any(|size| 2 * members().count() > *size)
+/// Decides about a server that is alone or has no peers, from the sizes that the others have told.
+fn judge(own_size: usize, others: &[usize]) -> Verdict {
+    let members = || others.iter().filter(|size| **size > 1);
+    let have_majority = members().any(|size| 2 * members().count() > *size);
+
+    match own_size {
+        0 if others.iter().all(|size| *size == 0) => Verdict::UseSuccessor,
+        0 => Verdict::Skip,
+        _ if have_majority => Verdict::Skip,
+        _ => Verdict::Use,
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::have_majority;
+    use super::Verdict::{Skip, Use, UseSuccessor};
+    use super::judge;
 
     #[test]
     fn only_a_running_majority_outweighs_a_server_that_is_alone() {
         let answers: [&[usize]; 7] = [&[3, 3], &[2, 2], &[5, 5, 5], &[], &[3], &[3, 1, 0], &[5, 5]];
-        assert_eq!(answers.map(have_majority), [true, true, true, false, false, false, false]);
+        assert_eq!(answers.map(|others| judge(1, others)), [Skip, Skip, Skip, Use, Use, Use, Use]);
+    }
+
+    #[test]
+    fn one_server_of_our_side_outweighs_a_server_of_another() {
+        let answers: [&[usize]; 4] = [&[3], &[0, 5], &[0, 0], &[]];
+        assert_eq!(answers.map(|others| judge(0, others)), [Skip, Skip, UseSuccessor, UseSuccessor]);
     }
 }
