@@ -16,6 +16,7 @@ use gossip::serf::member::{Member, MemberStatus};
 use rand::Rng;
 use server::{BootstrapOutcome, ClusterView, Peer, Server};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use wire::duration::GoDuration;
 
 use crate::Agent;
@@ -28,6 +29,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const REMOVAL_MAX: Duration = Duration::from_secs(5);
 /// The interval between bootstrap attempts, with 50% jitter.
 const BOOTSTRAP_INTERVAL: Duration = Duration::from_millis(500);
+/// A server whose Raft has a leader waits this long for gossip to find the others. It then joins them at this interval.
+const LONELY_MAX: Duration = Duration::from_secs(2);
+const JOIN_INTERVAL: Duration = Duration::from_secs(30);
 
 impl Agent {
     /// Bootstraps the cluster or waits to be added, and reports members to the leader's tasks. Runs until the agent
@@ -39,6 +43,7 @@ impl Agent {
         let (mut reminders, mut migration_knows) = (features.migration.migration_reminders(), Arc::default());
         let mut cluster = None;
         let mut asking = JoinSet::new();
+        let mut next_join = Instant::now() + LONELY_MAX;
         loop {
             let current = position.borrow_and_update().clone();
             let members = self.lan_view().unwrap_or_default();
@@ -46,6 +51,13 @@ impl Agent {
             if current.identity.cluster.is_some_and(|id| cluster.replace(id).is_some_and(|before| before != id)) {
                 tokio::spawn(self.clone().join_pool_of(Arc::clone(&current)));
             }
+            if !is_outside_of_pool(&current, &members) {
+                next_join = Instant::now() + LONELY_MAX;
+            } else if next_join <= Instant::now() {
+                next_join = Instant::now() + JOIN_INTERVAL;
+                tokio::spawn(self.clone().join_pool_of(Arc::clone(&current)));
+            }
+
             let mut names = BTreeSet::new();
             for known in own_servers(&members, false) {
                 server.introduce(&known.id, &known.address.to_string());
@@ -83,8 +95,8 @@ impl Agent {
         }
     }
 
-    /// This server has gone over to another cluster, whose pool has refused it so far. Raft knows no gossip ports, so it
-    /// tries its own.
+    /// This server has gone over to another cluster, or was repaired, and is not in that pool yet. Raft knows no gossip
+    /// ports, so it tries its own.
     async fn join_pool_of(self, view: Arc<ClusterView>) {
         let others = view.configuration.peers.values().filter_map(|peer| peer.address.parse::<SocketAddr>().ok());
         let members = self.lan_view().unwrap_or_default();
@@ -231,4 +243,10 @@ fn ask_older_servers(server: &Server, members: &[Member], view: &ClusterView, as
         let peer = Peer { id: other.id, address: other.address.to_string(), voter: false };
         asking.spawn(async move { server.meet_older_server(peer).await });
     }
+}
+
+/// Whether Raft has found other servers, while gossip has never heard of another member.
+fn is_outside_of_pool(view: &ClusterView, members: &[Member]) -> bool {
+    let is_alone = matches!(members, [own] if own.status == MemberStatus::Alive);
+    is_alone && view.leader.is_some() && view.configuration.voters() > 1
 }

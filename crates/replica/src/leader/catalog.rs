@@ -31,7 +31,7 @@ const FAILED: &str = "Agent not live or unreachable";
 
 #[derive(Debug, Default)]
 pub(super) struct Catalog {
-    /// When this leadership began.
+    /// When this leadership began, or when the leader has entered the pool after that.
     began: Moment,
     /// Members that were seen during this leadership, in lower case.
     met: BTreeSet<String>,
@@ -72,6 +72,10 @@ impl Catalog {
         let registered: Vec<&str> =
             look.state.members_registered().filter(|name| !name.eq_ignore_ascii_case(own)).collect();
         let rejoin_ns = REJOIN_NS.max(REJOIN_PER_NODE_NS.saturating_mul(registered.len() as i64));
+        if look.members.len() == 1 && look.servers.voters() > 1 {
+            // This server is outside of the pool, so it cannot tell which agents are gone.
+            self.began = look.now;
+        }
         let has_had_time = look.now >= self.began.after_ns(rejoin_ns);
         // Compat: names in the catalog are case-insensitive.
         let known = look.members.iter().map(|member| member.name.to_lowercase()).collect();
@@ -307,6 +311,26 @@ mod tests {
         scene.now = at(160);
         assert_eq!(reconcile(&mut catalog, &mut scene), 1);
         assert!(scene.state.node_by_name("d").is_none());
+    }
+
+    #[test]
+    fn a_leader_outside_of_the_pool_removes_no_node() {
+        let mut catalog = Catalog::default();
+        let mut scene = Scene { settings: Scene::with_node("a").settings, ..Scene::with_servers(&["a", "b", "c"]) };
+        scene.members.push(client("d"));
+        reconcile(&mut catalog, &mut scene);
+
+        catalog.lead(at(100));
+        scene.members.truncate(1);
+        scene.now = at(1000);
+        assert_eq!(reconcile(&mut catalog, &mut scene), 0);
+
+        // The time to rejoin begins when it meets the others.
+        scene.members.extend([server("b"), server("c")]);
+        for (second, removed) in [(1059, 0), (1060, 1)] {
+            scene.now = at(second);
+            assert_eq!(reconcile(&mut catalog, &mut scene), removed);
+        }
     }
 
     #[test]
