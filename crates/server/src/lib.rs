@@ -642,7 +642,7 @@ impl Server {
 
     /// Records a server's address from gossip. It takes precedence over the address in the raft configuration.
     pub fn introduce(&self, id: &str, address: &str) {
-        self.reception.acquaintances.note(id, address);
+        self.reception.acquaintances.note(number_of(id), address, Instant::now());
     }
 
     /// Adds a server to the cluster, or updates an existing server's address or voter status.

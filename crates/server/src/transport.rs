@@ -8,6 +8,7 @@
 //!
 //! Not here: the meaning of messages; access control (the listener).
 
+mod addresses;
 mod line;
 mod links;
 mod snapshot;
@@ -16,11 +17,10 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bridge::message::is_from_consul;
 use net::rpc::{BoxedStream, Dialer, FirstByte};
-use parking_lot::Mutex;
 use raft::eraftpb::MessageType;
 use replica::founding::{BootstrapRequest, BootstrapStatus, Promise};
 use replica::{Channel, LeaderNote, Outbox, Outgoing, Peer, RaftMessage, message};
@@ -31,6 +31,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc::{Sender, channel};
 use tokio_util::task::AbortOnDropHandle;
 
+pub(crate) use self::addresses::PeerAddresses;
 pub(crate) use self::links::Links;
 use crate::standing::Heartbeat;
 use crate::{Config, Error, Inbox, Request};
@@ -64,6 +65,13 @@ struct Handshake {
     purpose: Purpose,
     /// For a snapshot: the sender understands a reply that reports an error.
     reads_errors: bool,
+}
+
+impl Handshake {
+    /// A server without a cluster accepts any.
+    fn is_of(&self, cluster: u64) -> bool {
+        cluster == 0 || self.cluster == cluster
+    }
 }
 
 const VERSION: u32 = 1;
@@ -103,24 +111,6 @@ pub(crate) async fn ask(own: &Config, address: &str, wish: BootstrapRequest) -> 
     let bytes = tokio::time::timeout(2 * CONNECT_WAIT, asking).await.map_err(|error| failed(&error))?;
     let bytes = bytes.map_err(|error| failed(&error))?;
     wire::msgpack::from_slice(&bytes).map_err(|error| failed(&error))
-}
-
-/// Server addresses learned from handshakes or gossip. They let us reach a moved server before the raft configuration
-/// is updated, and let a server without a configuration reply to its peers.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct PeerAddresses(Arc<Mutex<HashMap<u64, String>>>);
-
-impl PeerAddresses {
-    pub(crate) fn note(&self, id: &str, address: &str) {
-        let mut known = self.0.lock();
-        if known.len() < CONNECTIONS_MAX || known.contains_key(&replica::number_of(id)) {
-            known.insert(replica::number_of(id), address.to_owned());
-        }
-    }
-
-    pub(crate) fn address(&self, number: u64) -> Option<String> {
-        self.0.lock().get(&number).cloned()
-    }
 }
 
 /// Sends the replica's messages to its peers.
@@ -331,40 +321,52 @@ impl RaftReceiver {
             return self.answer(stream, &greeting, standing).await.map(|()| None);
         }
         if greeting.purpose == Purpose::Snapshot {
-            if !self.admit(&greeting, standing().cluster) {
+            if !greeting.is_of(standing().cluster) {
                 return Err(Error::Connection(format!("{} belongs to another cluster", greeting.id)));
             }
-            let started = std::time::Instant::now();
+            let started = Instant::now();
+            self.acquaintances.note(replica::number_of(&greeting.id), &greeting.address, started);
             self.receive_snapshot(stream, &greeting).await.map_err(broken)?;
             net::meter::record_ms("consul.raft.rpc.installSnapshot", started);
             crate::monitoring::record_restore(started);
             return Ok(None);
         }
-        let (from, mut is_admitted) = (replica::number_of(&greeting.id), false);
+
+        let ended = self.receive_messages(stream, &greeting, standing).await;
+        self.acquaintances.note_closed(replica::number_of(&greeting.id), &greeting.address);
+        Err(ended)
+    }
+
+    /// Returns why the connection has ended.
+    async fn receive_messages<S: AsyncRead + Unpin>(
+        &self,
+        mut stream: S,
+        greeting: &Handshake,
+        standing: impl Fn() -> BootstrapStatus,
+    ) -> Error {
+        let from = replica::number_of(&greeting.id);
+        let mut bytes = Vec::new();
+        let mut is_admitted = false;
         loop {
             // The sender closes an idle connection sooner, unless it has vanished.
-            within(3 * IDLE, read_frame(&mut stream, &mut bytes, message::BYTES_MAX)).await.map_err(broken)?;
-            let parcel = message::decode(&bytes).filter(|parcel| parcel.message.from == from);
-            let parcel = parcel.ok_or_else(|| Error::Connection("invalid raft message".to_owned()))?;
+            if let Err(error) = within(3 * IDLE, read_frame(&mut stream, &mut bytes, message::BYTES_MAX)).await {
+                return Error::Connection(error.to_string());
+            }
+            let Some(parcel) = message::decode(&bytes).filter(|parcel| parcel.message.from == from) else {
+                return Error::Connection("invalid raft message".to_owned());
+            };
+
             // The replica also hears other clusters, and may join one.
-            is_admitted = is_admitted || self.admit(&greeting, standing().cluster);
+            is_admitted = is_admitted || greeting.is_of(standing().cluster);
             if is_admitted {
-                self.overhear(&greeting, &parcel);
+                self.acquaintances.hear(from, &greeting.address, Instant::now());
+                self.overhear(greeting, &parcel);
             }
             self.inbox.offer(Request::Step { parcel: Box::new(parcel), state: None, bytes: bytes.len() });
             if bytes.capacity() > BUFFER_KEPT {
                 bytes = Vec::new();
             }
         }
-    }
-
-    /// Notes the sender's address, unless it belongs to another cluster. Returns whether it did.
-    fn admit(&self, greeting: &Handshake, own: u64) -> bool {
-        let is_own = own == 0 || greeting.cluster == own;
-        if is_own {
-            self.acquaintances.note(&greeting.id, &greeting.address);
-        }
-        is_own
     }
 
     /// Notes heartbeats and their responses here, because the replica's thread may be blocked.

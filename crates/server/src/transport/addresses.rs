@@ -1,0 +1,85 @@
+//! Server addresses from connections and from gossip. They let us reach a moved server before the raft configuration is
+//! updated, and let a server without a configuration reply to its peers.
+//!
+//! Invariants: an address stays while messages arrive from it. So neither outdated gossip nor a copy of a running server
+//! redirects its messages.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+use super::CONNECTIONS_MAX;
+
+/// Twice the longest interval of heartbeats.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct PeerAddresses(Arc<Mutex<HashMap<u64, Known>>>);
+
+#[derive(Debug)]
+struct Known {
+    address: String,
+    /// When the last message has come over a connection that is still open.
+    heard_at: Option<Instant>,
+}
+
+impl PeerAddresses {
+    /// Notes an address that gossip tells.
+    pub(crate) fn note(&self, number: u64, address: &str, now: Instant) {
+        self.offer(number, address, None, now);
+    }
+
+    /// Notes a message from a server that claims this address.
+    pub(super) fn hear(&self, number: u64, address: &str, now: Instant) {
+        self.offer(number, address, Some(now), now);
+    }
+
+    pub(super) fn note_closed(&self, number: u64, address: &str) {
+        if let Some(known) = self.0.lock().get_mut(&number).filter(|known| known.address == address) {
+            known.heard_at = None;
+        }
+    }
+
+    fn offer(&self, number: u64, address: &str, heard_at: Option<Instant>, now: Instant) {
+        let mut all = self.0.lock();
+        let has_room = all.len() < CONNECTIONS_MAX;
+
+        match all.get_mut(&number) {
+            Some(known) if known.address == address => known.heard_at = heard_at.or(known.heard_at),
+            Some(known) if known.heard_at.is_some_and(|at| now < at + SILENCE_MAX) => {}
+            None if !has_room => {}
+            _ => drop(all.insert(number, Known { address: address.to_owned(), heard_at })),
+        }
+    }
+
+    pub(crate) fn address(&self, number: u64) -> Option<String> {
+        self.0.lock().get(&number).map(|known| known.address.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Instant, PeerAddresses, SILENCE_MAX};
+
+    #[test]
+    fn an_address_stays_while_messages_arrive_from_it() {
+        let addresses = PeerAddresses::default();
+        let now = Instant::now();
+        let current = || addresses.address(1).unwrap();
+
+        addresses.note(1, "old", now);
+        addresses.hear(1, "new", now);
+        addresses.note(1, "old", now);
+        addresses.hear(1, "copy", now);
+        assert_eq!(current(), "new");
+
+        addresses.hear(1, "moved", now + SILENCE_MAX);
+        assert_eq!(current(), "moved");
+
+        addresses.note_closed(1, "moved");
+        addresses.note(1, "gossiped", now + SILENCE_MAX);
+        assert_eq!(current(), "gossiped");
+    }
+}
