@@ -46,14 +46,14 @@ impl Connector {
     }
 
     pub(super) fn connect<S: AsyncRead + AsyncWrite + Unpin>(mut self, name: &str, stream: S) -> Connect<S> {
-        if let Ok(name) = ServerName::try_from(name.to_owned()) {
-            return TlsConnector::from(self.config).connect(name, stream);
-        }
-
-        // rustls takes no name such as `web.1` or `*.corp.test`. It gets an address instead, and so sends no SNI.
-        if let Some(verifier) = &self.verifier {
+        // rustls takes no name such as `web.1` or `*.corp.test`, and drops a final dot.
+        let dialled = ServerName::try_from(name.to_owned());
+        if let Some(verifier) = self.verifier.as_ref().filter(|_| dialled.is_err() || name.ends_with('.')) {
             Arc::make_mut(&mut self.config).dangerous().set_certificate_verifier(Arc::new(verifier.expecting(name)));
         }
-        TlsConnector::from(self.config).connect(IpAddr::V4(Ipv4Addr::UNSPECIFIED).into(), stream)
+
+        // With an address as the name, no SNI is sent.
+        let dialled = dialled.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED).into());
+        TlsConnector::from(self.config).connect(dialled, stream)
     }
 }

@@ -26,6 +26,8 @@ const NOT_OFFERED: [SignatureScheme; 3] =
 pub(super) struct Verifier {
     roots: Arc<Roots>,
     name: Name,
+    /// The dialled name, if rustls cannot hold it.
+    dialled: Option<String>,
     /// The names of the roots, by which a client chooses its certificate.
     hints: Vec<DistinguishedName>,
     algorithms: WebPkiSupportedAlgorithms,
@@ -35,17 +37,15 @@ pub(super) struct Verifier {
 #[derive(Clone, Debug)]
 pub(super) enum Name {
     Any,
-    /// The one that rustls was given for the connection.
+    /// The one that the connection was made for.
     Dialled,
     DialledOr(String),
-    /// One that rustls cannot hold.
-    Given(String),
 }
 
 impl Verifier {
     pub(super) fn of_servers(roots: &[CertificateDer<'_>], name: Name) -> Verifier {
         let algorithms = aws_lc_rs::default_provider().signature_verification_algorithms;
-        Verifier { roots: Arc::new(Roots::new(roots)), name, hints: Vec::new(), algorithms }
+        Verifier { roots: Arc::new(Roots::new(roots)), name, dialled: None, hints: Vec::new(), algorithms }
     }
 
     /// Fails if no client could ever be accepted.
@@ -61,7 +61,7 @@ impl Verifier {
     }
 
     pub(super) fn expecting(&self, name: &str) -> Verifier {
-        Verifier { name: Name::Given(name.to_owned()), ..self.clone() }
+        Verifier { dialled: Some(name.to_owned()), ..self.clone() }
     }
 
     fn check_tls12(
@@ -99,8 +99,9 @@ impl ServerCertVerifier for Verifier {
     ) -> Result<ServerCertVerified, Error> {
         let host = match &self.name {
             Name::Any => None,
-            Name::Dialled | Name::DialledOr(_) => Some(server_name.to_str()),
-            Name::Given(name) => Some(name.into()),
+            Name::Dialled | Name::DialledOr(_) => {
+                Some(self.dialled.as_ref().map_or_else(|| server_name.to_str(), Into::into))
+            }
         };
         let verify = |host: Option<&str>| {
             self.roots.verify(end_entity, intermediates, Demand { purpose: Purpose::Server, host, now: seconds(now) })

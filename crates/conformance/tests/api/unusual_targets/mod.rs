@@ -156,6 +156,7 @@ fn names() {
             ("my_web.corp.test", "my_web.corp.test", Passing),
             ("WEB.Corp.Test", "web.corp.test", Passing),
             ("web.corp.test", "web.corp.test.", Passing),
+            ("web.corp.test.", "web.corp.test.", Passing),
             ("web.1", "web.1", Passing),
             ("*.corp.test", "*.corp.test", Passing),
             ("other.corp.test", "web.corp.test", other),
