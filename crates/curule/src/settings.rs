@@ -398,6 +398,8 @@ fn pace(profile: memberlist::Config, written: &Gossip, networks: Option<&[Cidr]>
         probe_timeout: written.probe_timeout.to_std(),
         suspicion_mult: count(written.suspicion_mult, profile.suspicion_mult),
         retransmit_mult: count(written.retransmit_mult, profile.retransmit_mult),
+        // The clock runs faster than incarnations do, and needs no file.
+        last_incarnation: u32::try_from(server::wall_clock().unix_seconds()).unwrap_or(0).min(u32::MAX / 4 * 3),
         dead_node_reclaim_time: DEAD_NODE_RECLAIM,
         allowed_networks: networks.unwrap_or_default().to_vec(),
         ..profile

@@ -21,6 +21,9 @@ pub struct Config {
     pub address: SocketAddr,
     /// Minimum, maximum and current protocol version of the layer above.
     pub delegate_versions: [u8; 3],
+    /// Our incarnations are above this one. If an earlier run has reached a higher one, old news of its end can spread
+    /// again, and hides this run until it hears that.
+    pub last_incarnation: u32,
 
     /// How often a member is probed, and how long an ack over UDP may take.
     pub probe_interval: Duration,
@@ -71,6 +74,7 @@ impl Config {
             name: name.into(),
             address,
             delegate_versions: [0, 0, 0],
+            last_incarnation: 0,
             probe_interval: Duration::from_secs(1),
             probe_timeout: Duration::from_millis(500),
             indirect_checks: 3,

@@ -136,7 +136,7 @@ impl Memberlist {
             rng,
             begun: false,
             leaving: false,
-            incarnation: 0,
+            incarnation: config.last_incarnation,
             has_own_news: false,
             seq_no: 0,
             roster: Roster::default(),

@@ -213,6 +213,16 @@ fn each_member_of_a_small_pool_gets_our_refutation_once() {
 }
 
 #[test]
+fn a_restarted_member_begins_above_the_news_of_its_last_run() {
+    let mut bench = Bench::with(1, |config| config.last_incarnation = 1000);
+    assert_eq!(bench.state("m0"), (NodeState::Alive, 1001));
+
+    bench.news();
+    bench.packet(dead("m0", 7, "m0"));
+    assert!(bench.news().is_empty());
+}
+
+#[test]
 fn alive_needs_a_higher_incarnation() {
     let mut bench = Bench::new(1);
     bench.news();
