@@ -38,8 +38,15 @@ pub(super) async fn make(mut route: Route, mut call: Call) -> Input {
         limited.push_mut(error.map(failed)).is_none()
     });
 
+    // A read for another datacenter has a call of its own.
+    let datacenter = call.parts.first().and_then(|part| Context::of(&part.question).datacenter.as_deref());
+    if let Some(datacenter) = datacenter {
+        route = route.of_datacenter(datacenter);
+    }
+
     let replied = if call.parts.is_empty() { Ok((None, Vec::new())) } else { send(&route, &call).await };
-    let (server, sent) = replied.unwrap_or_else(|error| (None, vec![failed(error); call.parts.len()]));
+    let fail = if datacenter.is_some() { failed_elsewhere } else { failed };
+    let (server, sent) = replied.unwrap_or_else(|error| (None, vec![fail(error); call.parts.len()]));
 
     let mut sent = sent.into_iter();
     let outcomes = limited.into_iter().filter_map(|limited| limited.or_else(|| sent.next())).collect();
@@ -195,5 +202,11 @@ fn failed(error: Error) -> Outcome {
         Error::Refused(_) => Cause::Refused,
         _ => Cause::Other,
     };
+    Outcome::Failed(Failure { cause, error: Arc::new(error) })
+}
+
+/// A token that another datacenter does not know may be valid in this one.
+fn failed_elsewhere(error: Error) -> Outcome {
+    let cause = if matches!(error, Error::Refused(_)) { Cause::Refused } else { Cause::Other };
     Outcome::Failed(Failure { cause, error: Arc::new(error) })
 }

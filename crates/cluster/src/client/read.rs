@@ -63,6 +63,8 @@ pub(super) struct Context {
     pub may: Arc<dyn Authorizer>,
     pub caller: Caller,
     pub is_prompt: bool,
+    /// `None` for this agent's own.
+    pub datacenter: Option<String>,
 }
 
 impl Context {
@@ -108,7 +110,7 @@ impl ClientAnswers {
         leeway: Leeway<'a>,
     ) -> BoxFuture<'a, Result<Cached<Answered>, Error>> {
         Box::pin(async move {
-            let question = Arc::new(question_of(route, read, discovery)?);
+            let question = Arc::new(question_of(route, self.is_local(route), read, discovery)?);
             let caching = match leeway.cache {
                 Some(control) => Some(Box::pin(self.caching(route, &question, leeway.filter, control)).await?),
                 None => None,
@@ -144,10 +146,13 @@ impl ClientAnswers {
         filter: &str,
         control: &CacheControl,
     ) -> Result<Box<Caching>, Error> {
-        let Context { query, may, .. } = Context::of(question);
+        let Context { query, may, datacenter, .. } = Context::of(question);
 
-        let rights = self.tokens.rights(route, may.secret());
+        let home = route.of_datacenter(self.route.datacenter());
+        let rights = self.tokens.rights(&home, may.secret());
         let rights = match question.shape {
+            // Only the other datacenter may know the token.
+            _ if datacenter.is_some() => rights.await.unwrap_or(None),
             Shape::Other => rights.await?,
             _ if self.look(Answers::is_down) => None,
             _ => timeout(RIGHTS_WAIT, rights).await.unwrap_or(Ok(None))?,
@@ -174,10 +179,16 @@ impl ClientAnswers {
     }
 }
 
-fn question_of(route: &Route, read: &Read<'_>, discovery: Option<&dyn Discovery>) -> Result<Question, Error> {
+fn question_of(
+    route: &Route,
+    is_local: bool,
+    read: &Read<'_>,
+    discovery: Option<&dyn Discovery>,
+) -> Result<Question, Error> {
     let hash = |args: &[u8]| digest(&[read.query.spec().name.as_bytes(), args]);
     let args = Bytes::from(read.query.encode().map_err(Error::other)?);
-    let query = hash(&args);
+    let datacenter = (!is_local).then(|| route.datacenter().to_owned());
+    let query = datacenter.iter().fold(hash(&args), |query, name| digest(&[&query, name.as_bytes()]));
     let token = token_digest(read.may.secret());
 
     // Saved answers have these keys.
@@ -187,9 +198,11 @@ fn question_of(route: &Route, read: &Read<'_>, discovery: Option<&dyn Discovery>
         None => digest(&[&query, &token, b"other"]),
     };
 
-    let sharing = if args.len() > ARGS_BYTES_MAX { Sharing::None } else { ClientAnswers::sharing(route, read) };
+    let is_shared = is_local && args.len() <= ARGS_BYTES_MAX;
+    let sharing = if is_shared { ClientAnswers::sharing(route, read) } else { Sharing::None };
     let Route { caller, is_prompt, .. } = *route;
-    let context = Box::new(Context { query: read.query.boxed(), args, may: Arc::clone(read.may), caller, is_prompt });
+    let context =
+        Box::new(Context { query: read.query.boxed(), args, may: Arc::clone(read.may), caller, is_prompt, datacenter });
     Ok(Question { query, token, key, shape: discovery.map_or(Shape::Other, Discovery::shape), sharing, context })
 }
 

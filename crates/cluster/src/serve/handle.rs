@@ -28,11 +28,7 @@ pub struct Cluster {
 #[derive(Clone)]
 enum Side {
     Server(Arc<Features>),
-    Client {
-        tokens: TokenCache,
-        /// `None` for another datacenter, whose responses are not held.
-        answers: Option<Arc<ClientAnswers>>,
-    },
+    Client { tokens: TokenCache, answers: Arc<ClientAnswers> },
 }
 
 impl Deref for Cluster {
@@ -62,7 +58,7 @@ impl Cluster {
         let listener: Listener = Arc::new(move |request, error| listening.note_end(request, error));
 
         let route = Route::remote(client, servers, (offline != Offline::Never).then_some(listener));
-        Cluster { route, side: Side::Client { tokens, answers: Some(answers) } }
+        Cluster { route, side: Side::Client { tokens, answers } }
     }
 
     /// A handle for the given datacenter. An unknown datacenter is only detected when a request is made.
@@ -79,11 +75,7 @@ impl Cluster {
     }
 
     fn along(&self, route: Route) -> Self {
-        let mut side = self.side.clone();
-        if let Side::Client { answers, .. } = &mut side {
-            answers.take_if(|_| route.datacenter() != self.datacenter());
-        }
-        Cluster { route, side }
+        Cluster { route, side: self.side.clone() }
     }
 
     /// A handle whose calls fail quickly, for callers that can continue without a result.
@@ -126,12 +118,18 @@ impl Cluster {
         }
     }
 
-    #[must_use]
-    pub fn client_answers(&self) -> Option<&Arc<ClientAnswers>> {
+    /// The cache of a client agent, whichever datacenter requests are for.
+    pub(super) fn cache(&self) -> Option<&Arc<ClientAnswers>> {
         match &self.side {
-            Side::Client { answers, .. } => answers.as_ref(),
+            Side::Client { answers, .. } => Some(answers),
             Side::Server(_) => None,
         }
+    }
+
+    /// The answers of a client agent, if requests are for its own datacenter.
+    #[must_use]
+    pub fn client_answers(&self) -> Option<&Arc<ClientAnswers>> {
+        self.cache().filter(|answers| answers.is_local(&self.route))
     }
 
     /// The same, unless this agent does not answer without servers.

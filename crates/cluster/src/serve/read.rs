@@ -73,6 +73,10 @@ impl Cluster {
                 return Either::Left(answers.read(self, read, discovery, leeway));
             }
         } else if leeway.cache.is_some() {
+            if let Some(cache) = self.cache() {
+                return Either::Left(cache.read(self, read, None, leeway));
+            }
+
             let options = ReadOptions { mode: ReadMode::Stale, ..read.options.clone() };
             let stale = async move { self.read_shared(&Read { options: &options, ..*read }).await.map(uncached) };
             return Either::Left(stale.boxed());

@@ -213,6 +213,25 @@ fn a_blocking_query_waits_in_the_other_datacenter() {
     assert_eq!(waited.code, 200);
 }
 
+#[test]
+fn cached_answers_of_another_datacenter_outlive_it() {
+    let ((_home1, near), (_home2, far)) = two("");
+    let (_home3, asker) = client("dc1", "c1", &near);
+    let count = |query: &str| {
+        let answer = asker.get(format!("/v1/health/service/web?cached&{query}")).send();
+        (answer.code == 200).then(|| answer.json().as_array().map_or(0, Vec::len))
+    };
+    wait_until("the client has joined", || count("dc=dc2") == Some(0));
+
+    web(&far, "web");
+    wait_until("the cache has followed", || count("dc=dc2") == Some(1));
+    assert_eq!(count("dc=dc1"), Some(0));
+
+    far.crash();
+    asker.get("/v1/health/service/web?stale&dc=dc2").status(500);
+    assert_eq!(count("dc=dc2"), Some(1));
+}
+
 /// The other datacenter's servers fail one by one; requests succeed while one remains.
 #[test]
 fn a_lost_server_does_not_cut_a_datacenter_off() {
