@@ -1,11 +1,12 @@
 //! Decides whether this agent reaches a leader. It probes the servers only if it has a reason to doubt that.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::Sightings;
 use crate::file::Urgency;
-use crate::reader::Event;
+use crate::reader::{Event, PATIENCE};
 use crate::timers::Timer;
 use crate::{Answers, Effect, Note};
 
@@ -182,8 +183,13 @@ impl Answers {
 
     fn set_reach(&mut self, reach: Reach) {
         let was_down = self.is_down();
+        let has_observed = self.corrects();
         if std::mem::replace(&mut self.outage.reach, reach) == reach {
             return;
+        }
+
+        if self.corrects() && !has_observed {
+            Arc::make_mut(&mut self.outage.sightings).doubt(self.now.time + PATIENCE);
         }
 
         let concerned = self.readers.values().filter(|reader| reader.read.takes_memory());

@@ -115,7 +115,9 @@ impl Sightings {
     pub(crate) fn note_reports(&mut self, reports: Vec<(String, Report)>) {
         for (node, report) in reports {
             let sighting = self.nodes.get_mut(&node.to_lowercase());
-            if let Some(sighting) = sighting.filter(|sighting| sighting.report.as_ref() != Some(&report)) {
+            let is_news =
+                |known: &&mut Sighting| known.report.as_ref() != Some(&report) || known.awaited_until.is_some();
+            if let Some(sighting) = sighting.filter(is_news) {
                 self.version += 1;
                 sighting.version = self.version;
                 sighting.report = Some(report);
@@ -133,6 +135,11 @@ impl Sightings {
         for node in nodes {
             self.nodes.entry(node.clone()).or_insert(Sighting { awaited_until: Some(until), ..Sighting::default() });
         }
+    }
+
+    /// Nothing has been observed since these sightings were saved. Reads wait for news until that time.
+    pub(super) fn doubt(&mut self, until: Duration) {
+        self.nodes.values_mut().for_each(|sighting| sighting.awaited_until = Some(until));
     }
 
     /// Until when a read with these nodes waits for their first news.
@@ -333,6 +340,20 @@ mod tests {
         let mut loaded: Sightings = wire::msgpack::from_slice(&wire::msgpack::to_vec(&sightings).unwrap()).unwrap();
         gossip(&mut loaded, Peers { alive: 0, clients: 0, is_unheard: false }, None);
         assert_eq!(health(&loaded, row(PASSING, PASSING)), Some(Health::Critical));
+    }
+
+    #[test]
+    fn reads_wait_until_saved_sightings_are_confirmed() {
+        let nodes = ["a".to_owned()];
+        let mut sightings = watching();
+        report(&mut sightings, Some(Health::Passing));
+
+        sightings.doubt(Duration::MAX);
+        gossip(&mut sightings, CONNECTED, Some(Presence::Alive));
+        assert_eq!(sightings.awaited_until(&nodes), Some(Duration::MAX));
+
+        report(&mut sightings, Some(Health::Passing));
+        assert_eq!(sightings.awaited_until(&nodes), None);
     }
 
     #[test]
