@@ -37,7 +37,7 @@ pub struct View {
     /// A hash of its instances.
     pub(super) content: u64,
     pub(super) is_corrected: bool,
-    /// It would have no instance that serves. The response is then left as it was.
+    /// It would lack instances, and have none that serves. The response is then left as it was.
     pub(super) is_void: bool,
 }
 
@@ -79,7 +79,10 @@ impl Job {
             corrected = self.correct(&rows, filter, false);
         }
         rows.retain(|row| row.passes(filter, &[]));
-        view.is_void = corrected.is_empty() || self.serves(&rows) && !self.serves(&corrected);
+
+        // Instances that are all listed as failing are an answer. An error would stop Traefik for all services.
+        let has_lost_some = corrected.len() < rows.len();
+        view.is_void = corrected.is_empty() || has_lost_some && self.serves(&rows) && !self.serves(&corrected);
         view.is_corrected = !view.is_void && corrected != rows;
 
         let encoded = RawValue::encode(if view.is_void { &rows } else { &corrected })?;

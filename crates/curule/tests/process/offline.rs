@@ -156,6 +156,7 @@ fn no_lookup_fails_and_none_keeps_a_dead_instance() {
         by_dns(&asker, "web.service.consul") == "2" && asker.get(WEB).send().code == 500
     });
     set_check(&two, "pass");
+    wait_until("it passes again", || asker.get(WEB).send().code == 200);
     await_instances(&asker, "2");
 
     for path in others {
@@ -513,6 +514,20 @@ fn a_deployment_never_empties_a_service_and_default_reads_can_fall_back() {
     for strict in ["leader", "consistent"] {
         asker.get(format!("/v1/health/service/web?passing&{strict}")).status(500);
     }
+}
+
+#[test]
+fn a_lookup_of_all_instances_lists_the_last_one_as_failing() {
+    let servers = lone_server("");
+    let ((home, asker), [one]) = asker_and_hosts(&servers);
+    let all = "/v1/health/service/web?stale";
+    asker.get(all).status(200);
+    await_saved(&home, 1);
+
+    let _homes = kill(servers);
+    set_check(&one, "fail");
+    wait_until("no instance passes", || asker.get(WEB).send().code == 500);
+    asker.get(all).status(200).contains("_reported_by_agent");
 }
 
 #[test]
