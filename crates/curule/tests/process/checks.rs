@@ -93,7 +93,16 @@ fn ttl_checks_of_files_keep_their_status() {
     let agent = home.start();
     agent.put("/v1/agent/check/pass/node", "").status(200);
     agent.put("/v1/agent/check/warn/web?note=slow", "").status(200);
+
+    // A heartbeat does not wait for the disk. A finished file is named by a SHA-256 hash.
+    wait_until("both statuses are stored", || {
+        let files = std::fs::read_dir(home.data_dir().join("checks/state")).into_iter().flatten().flatten();
+        let finished = files.filter(|file| file.file_name().len() == 64);
+        let stored: String = finished.filter_map(|file| std::fs::read_to_string(file.path()).ok()).collect();
+        stored.contains("passing") && stored.contains("slow")
+    });
     agent.end(Signal::SIGKILL);
+
     let agent = home.start();
     let checks = agent.get("/v1/agent/checks").json();
     assert_eq!(checks["node"]["Status"], "passing");
