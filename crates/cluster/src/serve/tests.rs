@@ -212,8 +212,8 @@ async fn every_method_enforces_acls() {
         let holds_mark = |answer: &CallResult| {
             answer.as_ref().is_ok_and(|body| body.windows(MARK.len()).any(|window| window == MARK.as_bytes()))
         };
-        // These two may return the text: whoever knows a token's secret may read the token, and executing a query
-        // reveals its service, but not the addresses.
+        // Two methods may return the marked text without a permission. A client that knows a token's secret may read
+        // that token. A client that executes a query gets the name of its service, but no addresses.
         let repeats = ["ACL.TokenRead", "PreparedQuery.Execute"].contains(&method);
         let nobody = dispatcher.answer(method, with(&asked, "")).await;
         assert!(repeats || !holds_mark(&nobody), "{method} tells everybody");
