@@ -62,5 +62,5 @@ async fn execute_at(
     if datacenter.is_empty() {
         return Ok(server.read(query, options, may).await?.answer);
     }
-    Ok(server.in_datacenter(datacenter).prompt().read(query, options, &server.forwarded(may.secret())).await?.answer)
+    Ok(server.in_datacenter(datacenter).prompt().query(query, options, &server.forwarded(may.secret())).await?.answer)
 }

@@ -140,7 +140,7 @@ impl LocalServer {
         // Compat: Consul 1.16 reports filtering to the anonymous token only if the request names it.
         let token = if token.is_empty() { Secret::new(state::acl::ANONYMOUS_SECRET) } else { token };
         let may: Arc<dyn Authorizer> = Arc::new(ForwardedToken::granting(token));
-        let answer = self.in_datacenter(datacenter).quiet().read(query, options, &may).await?;
+        let answer = self.in_datacenter(datacenter).quiet().query(query, options, &may).await?;
         if answer.meta.filtered { Err(state::Error::failed(refusal).into()) } else { Ok(answer) }
     }
 

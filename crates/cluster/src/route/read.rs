@@ -1,6 +1,6 @@
 //! Runs queries on the local server or on another one.
 //!
-//! Each parked query holds the future of [`Route::read_shared`], so all but its local path are boxed.
+//! Each parked query holds the future of [`Route::read_at_server`], so all but its local path are boxed.
 
 use std::sync::Arc;
 
@@ -27,27 +27,27 @@ pub struct Read<'a> {
 }
 
 impl Route {
-    /// Evaluates a query.
-    pub(crate) fn read<'a, Q: RpcQuery>(
+    /// Evaluates a query. Unlike [`crate::Cluster::read`], it never uses a client agent's answers.
+    pub(crate) fn query<'a, Q: RpcQuery>(
         &'a self,
         query: &'a Q,
         options: &'a ReadOptions,
         may: &'a Arc<dyn Authorizer>,
     ) -> impl Future<Output = Result<QueryResult<Q::Answer>, Error>> + Send {
-        self.read_any(query, options, may).map_ok(QueryResult::of::<Q>)
+        self.query_any(query, options, may).map_ok(QueryResult::of::<Q>)
     }
 
-    fn read_any<'a>(
+    fn query_any<'a>(
         &'a self,
         query: &'a dyn AnyRpcQuery,
         options: &'a ReadOptions,
         may: &'a Arc<dyn Authorizer>,
     ) -> BoxFuture<'a, Result<QueryResult<AnyAnswer>, Error>> {
-        async move { Ok(self.read_shared(&Read { query, options, may, key: None }).await?.uncached()) }.boxed()
+        async move { Ok(self.read_at_server(&Read { query, options, may, key: None }).await?.uncached()) }.boxed()
     }
 
     /// Evaluates a query or returns the cached response. Retries on the leader if the result is too stale.
-    pub(crate) async fn read_shared(&self, read: &Read<'_>) -> Result<CacheableResult, Error> {
+    pub(crate) async fn read_at_server(&self, read: &Read<'_>) -> Result<CacheableResult, Error> {
         let spec = read.query.spec();
         self.admit(spec)?;
         let began = (!read.options.min_index.is_zero()).then(Instant::now);

@@ -41,7 +41,7 @@ impl Cluster {
     pub async fn read_shared(&self, read: &Read<'_>) -> Result<Answered, Error> {
         match self.client_answers().filter(|_| ClientAnswers::sharing(self, read) != Sharing::None) {
             Some(answers) => Ok(answers.read(self, read, None, Leeway::default()).await?.answer),
-            None => self.route.read_shared(read).await.map(Answered::Result),
+            None => self.route.read_at_server(read).await.map(Answered::Result),
         }
     }
 

@@ -51,7 +51,7 @@ impl RemoteFeed {
     async fn read(&self, server: &LocalServer, known: Index, before: &Revision) -> Result<(Index, Revision), Error> {
         let options = ReadOptions::blocking(known, None, ReadMode::Default, &mut rand::rng());
         let may: Arc<dyn Authorizer> = Arc::new(ForwardedToken::granting(self.token.clone()));
-        let found = server.in_datacenter(&self.datacenter).read(&self.subject.query(), &options, &may).await?;
+        let found = server.in_datacenter(&self.datacenter).query(&self.subject.query(), &options, &may).await?;
         // Compat: zero would tell clients that there is no response yet.
         let index = found.meta.index.max(Index(1));
         Ok((index, Revision::after(before, index, found.answer, 1)))
