@@ -25,6 +25,10 @@ const SLACK_PART: u64 = 8;
 const MEASURING: (Duration, u32) = (Duration::from_secs(5), 200);
 /// The same close to a limit.
 const MEASURING_NEAR_LIMIT: (Duration, u32) = (Duration::ZERO, 10);
+/// The same while the writes are small beside the state. An idle cluster writes too, such as coordinates.
+const MEASURING_STEADY: (Duration, u32) = (Duration::from_secs(60), 200);
+/// Writes are small if they have less than this part of the state's bytes.
+const GROWTH_PART: u64 = 4;
 /// The files are read again after this time, or later if that would exceed the rate.
 const VERIFYING_PAUSE: Duration = Duration::from_secs(20);
 const VERIFIED_BYTES_PER_SECOND: u64 = 512 << 10;
@@ -125,10 +129,11 @@ impl Upkeep {
     fn measure(&mut self, state: &State, shared: &Arc<Shared>, now: Instant) -> bool {
         let ended = self.measuring.take_if(|thread| thread.is_finished()).and_then(|thread| thread.join().ok());
         self.measured = ended.map(|took| (now, took)).or(self.measured);
-        let to_quota =
-            shared.config.state_quota.map(|quota| quota.saturating_sub(shared.state_bytes.load(Ordering::Relaxed)));
+
+        let state_bytes = shared.state_bytes.load(Ordering::Relaxed);
+        let to_quota = shared.config.state_quota.map(|quota| quota.saturating_sub(state_bytes));
         let slack = self.store.slack.into_iter().chain(to_quota).min().unwrap_or(u64::MAX - 1);
-        let (pause, factor) = if self.unmeasured > slack / SLACK_PART { MEASURING_NEAR_LIMIT } else { MEASURING };
+        let (pause, factor) = pace(self.unmeasured, state_bytes, slack);
         let has_paused = self.measured.is_none_or(|(at, took)| now >= at + pause.max(took * factor));
         if self.measuring.is_none() && self.unmeasured > 0 && has_paused {
             let (state, shared) = (state.clone(), Arc::clone(shared));
@@ -194,6 +199,17 @@ impl Upkeep {
     }
 }
 
+/// `slack` is the distance to the nearest limit. Within a state's size of it, a small delete may end a warning.
+fn pace(unmeasured: u64, state_bytes: u64, slack: u64) -> (Duration, u32) {
+    if unmeasured > slack / SLACK_PART {
+        MEASURING_NEAR_LIMIT
+    } else if unmeasured > state_bytes / GROWTH_PART || slack < state_bytes {
+        MEASURING
+    } else {
+        MEASURING_STEADY
+    }
+}
+
 /// `None` if the process may not have another thread. The job is tried again later.
 fn spawn<T: Send + 'static>(name: &str, job: impl FnOnce() -> T + Send + 'static) -> Option<JoinHandle<T>> {
     std::thread::Builder::new().name(name.to_owned()).spawn(job).ok()
@@ -210,5 +226,16 @@ impl Write for Length {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{MEASURING, MEASURING_NEAR_LIMIT, MEASURING_STEADY, pace};
+
+    #[test]
+    fn only_small_writes_far_from_a_limit_wait_long_for_their_measurement() {
+        let paces = [(1, 9000), (300, 9000), (1, 900), (1, 0)].map(|(written, slack)| pace(written, 1000, slack));
+        assert_eq!(paces, [MEASURING_STEADY, MEASURING, MEASURING, MEASURING_NEAR_LIMIT]);
     }
 }
