@@ -45,11 +45,13 @@ pub(crate) struct Entry {
 impl Entry {
     fn charge(&self) -> Charge {
         let kept = self.kept.as_ref().map(|kept| &kept.found.response);
-        (self.class, [kept.cloned(), self.view.as_ref().map(|view| Arc::clone(&view.response))])
+        let corrected = self.view.as_ref().map(|view| &view.response);
+        let last_resort = self.view.as_ref().and_then(|view| view.last_resort.as_ref());
+        (self.class, [kept, corrected, last_resort].map(Option::<&Arc<Response>>::cloned))
     }
 }
 
-type Charge = (Class, [Option<Arc<Response>>; 2]);
+type Charge = (Class, [Option<Arc<Response>>; 3]);
 
 struct Holding {
     response: Arc<Response>,

@@ -82,13 +82,15 @@ impl Answers {
 
         // With parts of newer answers, it is not the servers' answer at their index.
         let is_mixed = basis.kept.as_ref().is_some_and(|kept| kept.found.meta.index != real);
-        let shown = Shown::next(entry.shown, real, view.content, view.is_corrected || is_mixed);
+        let last_resort = view.last_resort.as_ref().filter(|_| reader.read.falls_back && basis.kept.is_some());
+        let is_corrected = view.is_corrected || is_mixed || last_resort.is_some();
+        let shown = Shown::next(entry.shown, real, view.content, is_corrected);
         let mut answer = basis.answer.clone();
-        answer.found.response = Arc::clone(&view.response);
+        answer.found.response = Arc::clone(last_resort.unwrap_or(&view.response));
         answer.found.meta.index = shown.map_or(real, |shown| shown.index);
 
         let nodes = Arc::clone(&view.nodes);
-        let is_useless = view.is_void || answer.found.meta.index < reader.read.min_index;
+        let is_useless = view.is_void && last_resort.is_none() || answer.found.meta.index < reader.read.min_index;
         if let Some(until) = self.await_reports(&nodes, latest) {
             return self.watch(reader, Some(nodes), Some(until));
         }

@@ -231,18 +231,27 @@ fn set_health(row: &mut CheckServiceNode, reported: Health) {
         }
     }
     if reported > known {
-        row.checks.push(Arc::new(HealthCheck {
-            node: row.node.node.clone(),
-            check_id: REPORTED.to_owned(),
-            name: "Reported by the agent".to_owned(),
-            status: reported.status().to_owned(),
-            output: "The instance's agent reports this status, which the servers do not have yet".to_owned(),
-            service_id: row.service.id.clone(),
-            service_name: row.service.service.clone(),
-            service_tags: row.service.tags.clone(),
-            ..HealthCheck::default()
-        }));
+        add_check(row, reported, "The instance's agent reports this status, which the servers do not have yet");
     }
+}
+
+pub(super) fn mark_as_last_resort(row: &mut CheckServiceNode) {
+    let output = "The instance has failed or is gone. It is listed because no server answers, and no other is known";
+    add_check(row, Health::Warning, output);
+}
+
+fn add_check(row: &mut CheckServiceNode, health: Health, output: &str) {
+    row.checks.push(Arc::new(HealthCheck {
+        node: row.node.node.clone(),
+        check_id: REPORTED.to_owned(),
+        name: "Reported by the agent".to_owned(),
+        status: health.status().to_owned(),
+        output: output.to_owned(),
+        service_id: row.service.id.clone(),
+        service_name: row.service.service.clone(),
+        service_tags: row.service.tags.clone(),
+        ..HealthCheck::default()
+    }));
 }
 
 fn set_status(check: &mut Arc<HealthCheck>, status: &str, output: &str) {

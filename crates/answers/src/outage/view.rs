@@ -9,12 +9,15 @@ use state::catalog::{CheckServiceNode, ServiceQuery, meta_matches};
 use state::health::HealthFilter;
 use wire::msgpack::{self, RawValue};
 
+use super::sightings::mark_as_last_resort;
 use super::{Basis, Sightings};
 use crate::chunks::Chunked;
 use crate::{Digest, Found, Question, Response, Shape, digest};
 
 /// The field of a response that has its instances.
 const INSTANCES: &str = "Nodes";
+/// Set in the response to a prepared query that leaves out instances with a warning.
+const ONLY_PASSING: &str = "OnlyPassing";
 
 type Fields = BTreeMap<String, RawValue>;
 
@@ -34,6 +37,9 @@ pub struct View {
     pub(super) nodes: Arc<[String]>,
     pub(super) version: u64,
     pub(crate) response: Arc<Response>,
+    /// For a default read of all instances, if none serves any more: the kept ones, each with a warning. An error would
+    /// stop Traefik's refresh of all services. A critical status would drop the route beyond the instance's restart.
+    pub(crate) last_resort: Option<Arc<Response>>,
     /// A hash of its instances.
     pub(super) content: u64,
     pub(super) is_corrected: bool,
@@ -51,6 +57,7 @@ impl Job {
             nodes: Arc::default(),
             version: self.sightings.version(),
             response: Arc::clone(&self.basis.answer.found.response),
+            last_resort: None,
             content: 0,
             is_corrected: false,
             is_void: false,
@@ -74,22 +81,40 @@ impl Job {
         }
         view.nodes = rows.iter().filter_map(|row| self.node_of(row)).collect();
 
-        let mut corrected = self.correct(&rows, filter, true);
+        let changed = self.filter_of_changed(filter, &fields)?;
+        let mut corrected = self.correct(&rows, filter, changed, true);
         if !self.serves(&corrected) {
-            corrected = self.correct(&rows, filter, false);
+            corrected = self.correct(&rows, filter, changed, false);
         }
         rows.retain(|row| row.passes(filter, &[]));
 
-        // Instances that are all listed as failing are an answer. An error would stop Traefik for all services.
-        let has_lost_some = corrected.len() < rows.len();
-        view.is_void = corrected.is_empty() || has_lost_some && self.serves(&rows) && !self.serves(&corrected);
+        // Instances that are all listed as failing are an answer.
+        let has_lost_last = self.serves(&rows) && !self.serves(&corrected);
+        view.is_void = corrected.is_empty() || has_lost_last && corrected.len() < rows.len();
         view.is_corrected = !view.is_void && corrected != rows;
 
         let encoded = RawValue::encode(if view.is_void { &rows } else { &corrected })?;
-        view.content = u64::from_be_bytes(*digest(&[encoded.as_bytes()]).first_chunk().expect("a digest is longer"));
-        fields.insert(INSTANCES.to_owned(), encoded);
-        view.response = Response::new(view.key, Chunked::whole(msgpack::to_vec(&fields)?.into()), false);
+        let lists_all = filter == HealthFilter::All && !self.is_executed();
+        let has_last_resort = lists_all && !rows.is_empty() && (view.is_void || has_lost_last);
+        let content = digest(&[encoded.as_bytes(), &[has_last_resort.into()]]);
+        view.content = u64::from_be_bytes(*content.first_chunk().expect("a digest is longer"));
+        view.response = encode(view.key, &mut fields, encoded)?;
+
+        if has_last_resort {
+            rows.iter_mut().for_each(mark_as_last_resort);
+            view.last_resort = Some(encode(view.key, &mut fields, RawValue::encode(&rows)?)?);
+        }
         Ok(())
+    }
+
+    /// The filter for the instances whose health has changed.
+    fn filter_of_changed(&self, filter: HealthFilter, fields: &Fields) -> Result<HealthFilter, msgpack::Error> {
+        if !self.is_executed() {
+            return Ok(filter);
+        }
+
+        let only_passing = fields.get(ONLY_PASSING).map(RawValue::decode).transpose()?.unwrap_or(false);
+        Ok(if only_passing { HealthFilter::OnlyPassing } else { HealthFilter::NotCritical })
     }
 
     /// A newer answer decides about the instances that it would have listed.
@@ -126,13 +151,19 @@ impl Job {
         rows.iter().any(|row| self.is_executed() || row.passes(HealthFilter::NotCritical, &[]))
     }
 
-    fn correct(&self, rows: &[CheckServiceNode], filter: HealthFilter, hides_unknown: bool) -> Vec<CheckServiceNode> {
+    fn correct(
+        &self,
+        rows: &[CheckServiceNode],
+        filter: HealthFilter,
+        filter_of_changed: HealthFilter,
+        hides_unknown: bool,
+    ) -> Vec<CheckServiceNode> {
         let correct = |row: &CheckServiceNode| {
             let new = match self.node_of(row) {
                 Some(node) => self.sightings.correct(&node, row.clone(), hides_unknown)?,
                 None => row.clone(),
             };
-            let filter = if self.is_executed() && new != *row { HealthFilter::NotCritical } else { filter };
+            let filter = if new == *row { filter } else { filter_of_changed };
             new.passes(filter, &[]).then_some(new)
         };
         rows.iter().filter_map(correct).collect()
@@ -143,6 +174,11 @@ fn decode(found: &Found) -> Result<(Fields, Vec<CheckServiceNode>), msgpack::Err
     let mut fields: Fields = msgpack::from_slice(&found.response.body.bytes)?;
     let rows = fields.remove(INSTANCES).map(|rows| rows.decode()).transpose()?;
     Ok((fields, rows.unwrap_or_default()))
+}
+
+fn encode(key: Digest, fields: &mut Fields, rows: RawValue) -> Result<Arc<Response>, msgpack::Error> {
+    fields.insert(INSTANCES.to_owned(), rows);
+    Ok(Response::new(key, Chunked::whole(msgpack::to_vec(fields)?.into()), false))
 }
 
 /// Whether an instance fits the query, apart from its health.

@@ -287,6 +287,7 @@ fn pack_execution(mut answer: Executed, limit: i64) -> Result<Fields, msgpack::E
         datacenter: answer.datacenter,
         peer_name: answer.query.service.peer,
         failovers: answer.failovers,
+        only_passing: answer.query.service.only_passing,
     })
 }
 
@@ -299,7 +300,12 @@ fn place_execution(fields: Fields, datacenter: &str) -> Result<Fields, msgpack::
 
 fn unpack_execution(fields: &Fields) -> Result<Executed, msgpack::Error> {
     let found: Execution = fields.read()?;
-    let service = ServiceQuery { service: found.service, peer: found.peer_name, ..ServiceQuery::default() };
+    let service = ServiceQuery {
+        service: found.service,
+        peer: found.peer_name,
+        only_passing: found.only_passing,
+        ..ServiceQuery::default()
+    };
     let query = PreparedQuery { service, dns: found.dns, ..PreparedQuery::default() };
     // The executing server has already sorted or shuffled the nodes.
     let Execution { nodes, datacenter, failovers, .. } = found;
@@ -317,6 +323,9 @@ struct Execution {
     datacenter: String,
     peer_name: String,
     failovers: i64,
+    /// Consul has no such field. A client agent needs it to correct the answer without servers.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    only_passing: bool,
 }
 
 impl RpcQuery for PreparedQueryExecute {

@@ -531,6 +531,51 @@ fn a_lookup_of_all_instances_lists_the_last_one_as_failing() {
 }
 
 #[test]
+fn a_default_read_of_all_instances_keeps_the_last_one_with_a_warning() {
+    let servers = lone_server("");
+    let hosts = [host(1, &servers)];
+    let (home, asker) = client("asker", "offline_discovery { default_reads = true }", &servers);
+    let statuses = || {
+        let rows = asker.get("/v1/health/service/web").status(200).json();
+        let checks = rows[0]["Checks"].as_array().into_iter().flatten();
+        Vec::from_iter(checks.filter_map(|check| check["Status"].as_str())).join(" ")
+    };
+    wait_until("the asker has joined", || asker.get(WEB).send().code == 200);
+    wait_until("the instance passes", || statuses() == "passing passing");
+    await_saved(&home, 2);
+    await_known_to(&hosts);
+    let _homes = kill(servers);
+
+    set_check(&hosts[0], "fail");
+    wait_until("it has a warning", || statuses() == "passing passing warning");
+    asker.get("/v1/health/service/web?passing").status(500);
+
+    set_check(&hosts[0], "pass");
+    wait_until("it has recovered", || statuses() == "passing passing");
+
+    hosts[0].1.put("/v1/agent/service/deregister/web", "").status(200);
+    wait_until("it has a warning again", || statuses() == "passing passing warning");
+    asker.get("/v1/health/service/web?stale").status(500);
+}
+
+#[test]
+fn only_a_query_for_passing_instances_loses_one_with_a_warning() {
+    let servers = lone_server("");
+    let ((home, asker), [one, _two]) = asker_and_hosts(&servers);
+    for (name, only_passing) in [("strict", true), ("lenient", false)] {
+        let query = json!({"Name": name, "Service": {"Service": "web", "OnlyPassing": only_passing}});
+        asker.call("POST", "/v1/query").body(query.to_string()).status(200);
+        assert_eq!(by_dns(&asker, &format!("{name}.query.consul")), "12");
+    }
+    await_saved(&home, 1);
+    let _homes = kill(servers);
+
+    set_check(&one, "warn");
+    wait_until("the strict query has lost it", || by_dns(&asker, "strict.query.consul") == "2");
+    assert_eq!(by_dns(&asker, "lenient.query.consul"), "12");
+}
+
+#[test]
 fn heartbeats_go_on_beside_a_frozen_server_and_after_a_restart() {
     for policy in ["extend-cache", "async-cache"] {
         let servers = lone_server(ACL);
