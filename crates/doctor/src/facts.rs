@@ -113,6 +113,8 @@ pub struct Process {
     pub storage_fault: String,
     /// How many of its last 32 answered probes needed more than their first ping.
     pub late_probes: u32,
+    /// Describes the live agents that have the name of another member, or this one's node ID.
+    pub doubles: Vec<String>,
     /// A client agent answers discovery reads from its memory.
     pub answers_offline: bool,
     pub check_runs: CheckRuns,

@@ -78,6 +78,7 @@ pub const ALL: &[&Kind] = &[
     &REGISTRATIONS_NOT_STORED,
     &CHECKS_LATE,
     &PACKET_LOSS,
+    &DUPLICATE_NODE,
     &OFFLINE_DISCOVERY,
     &CLIENTS_FAILED,
     &CLIENTS_REPORT,
@@ -478,6 +479,15 @@ pub(crate) const OFFLINE_DISCOVERY: Kind = Kind {
     summary: "A client agent answers discovery from what it last saw",
     remedy: "Bring the servers back. Until then, new instances and names that it has not seen cannot be found.",
     manual: "docs/cluster/without-servers.md#what-works",
+    is_logged_elsewhere: true,
+};
+
+pub(crate) const DUPLICATE_NODE: Kind = Kind {
+    code: "duplicate_node",
+    severity: Warning,
+    summary: "Two running agents have the same name or node ID",
+    remedy: "Stop the copy. To use it as a new agent, give it another node_name and an empty data directory.",
+    manual: "docs/cluster/clusters.md#add-replace-and-remove-servers",
     is_logged_elsewhere: true,
 };
 

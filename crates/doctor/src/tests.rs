@@ -311,6 +311,7 @@ fn a_status_of_a_later_version_is_unknown() {
 #[test]
 fn agents_name_their_own_faults() {
     check("", |facts| facts.client.as_mut().unwrap().process.late_probes = 4);
+    check("duplicate_node@c1", |facts| facts.client.as_mut().unwrap().process.doubles = vec!["a clone".into()]);
     check("offline_discovery@c1", |facts| facts.client.as_mut().unwrap().process.answers_offline = true);
     check("reload_failed@s2 log_blocked@s2 registrations_not_stored@s2 packet_loss@s2", |facts| {
         let (blocked_logs, storage_fault) = (vec!["file".into()], "no space".into());

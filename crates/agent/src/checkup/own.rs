@@ -81,6 +81,7 @@ impl Agent {
             answers_offline: self.cluster().is_in_outage(),
             check_runs: self.shared.runners.attempts.recent(),
             late_probes: self.late_probes().await.unwrap_or(0),
+            doubles: self.doubles().await,
         }
     }
 

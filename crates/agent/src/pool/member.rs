@@ -356,6 +356,11 @@ impl Pool {
         self.shared.handle.run(send).await.ok()
     }
 
+    pub(super) async fn doubles(&self) -> Vec<String> {
+        let list = |serf: &mut Serf, _, _: &mut Vec<Output>| serf.doubles();
+        self.shared.handle.run(list).await.unwrap_or_default()
+    }
+
     pub(super) async fn stats(&self) -> Option<BTreeMap<String, String>> {
         let stats = |serf: &mut Serf, _, _: &mut Vec<Output>| serf.stats();
         let stats = self.shared.handle.run(stats).await.ok()?;

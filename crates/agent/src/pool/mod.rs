@@ -317,6 +317,14 @@ impl Agent {
         self.pool(false)?.late_probes().await
     }
 
+    /// Describes the agents that the LAN pool keeps out, because a member has their name or node ID.
+    pub(crate) async fn doubles(&self) -> Vec<String> {
+        match self.pool(false) {
+            Some(pool) => pool.doubles().await,
+            None => Vec::new(),
+        }
+    }
+
     /// The WAN pool's members as gossip knows them.
     pub(crate) fn wan_view(&self) -> Option<Arc<Vec<gossip::serf::member::Member>>> {
         Some(self.pool(true)?.view())

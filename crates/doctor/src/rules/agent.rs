@@ -5,9 +5,9 @@ use wire::time::GoTime;
 use super::span;
 use crate::facts::{AgentFacts, Certificate, CheckRuns, Facts, Gossip, Process, Server, Token, Trouble};
 use crate::kinds::{
-    self, CERTIFICATE_EXPIRED, CERTIFICATE_EXPIRING, CERTIFICATE_NOT_YET_VALID, CHECKS_LATE, Kind, LATER_TROUBLE,
-    LOG_BLOCKED, MESH_CERTIFICATE_EXPIRING, MESH_CERTIFICATE_INVALID, OFFLINE_DISCOVERY, PACKET_LOSS, PEER_UNREACHABLE,
-    REGISTRATIONS_NOT_STORED, RELOAD_FAILED, TOKEN_EXPIRING, TOKEN_LACKS_PERMISSION, TOKEN_REJECTED,
+    self, CERTIFICATE_EXPIRED, CERTIFICATE_EXPIRING, CERTIFICATE_NOT_YET_VALID, CHECKS_LATE, DUPLICATE_NODE, Kind,
+    LATER_TROUBLE, LOG_BLOCKED, MESH_CERTIFICATE_EXPIRING, MESH_CERTIFICATE_INVALID, OFFLINE_DISCOVERY, PACKET_LOSS,
+    PEER_UNREACHABLE, REGISTRATIONS_NOT_STORED, RELOAD_FAILED, TOKEN_EXPIRING, TOKEN_LACKS_PERMISSION, TOKEN_REJECTED,
 };
 use crate::{Report, Unchecked};
 
@@ -57,7 +57,8 @@ fn is_resting(server: &Server) -> bool {
 }
 
 fn check_process(node: &str, process: &Process, report: &mut Report) {
-    let Process { has_failed_reload, blocked_logs, storage_fault, late_probes, answers_offline, check_runs } = process;
+    let Process { has_failed_reload, blocked_logs, storage_fault, late_probes, doubles, answers_offline, check_runs } =
+        process;
     check_lateness(node, check_runs, report);
     if *has_failed_reload {
         report.add(&RELOAD_FAILED, node, "its files were refused, or could not be applied");
@@ -70,6 +71,9 @@ fn check_process(node: &str, process: &Process, report: &mut Report) {
     }
     if *answers_offline {
         report.add(&OFFLINE_DISCOVERY, node, "it reaches no leader");
+    }
+    if !doubles.is_empty() {
+        report.add(&DUPLICATE_NODE, node, doubles.join("; "));
     }
     if *late_probes >= LATE_PROBES_MIN {
         report.add(&PACKET_LOSS, node, format!("{late_probes} of its last 32 pings to live members got no timely ack"));

@@ -258,6 +258,12 @@ impl Serf {
         self.settle(now, Vec::new(), out);
     }
 
+    /// Describes the live agents that have had the name of another member, or this one's node ID, for some time.
+    #[must_use]
+    pub fn doubles(&self) -> Vec<String> {
+        self.pool.doubles.lasting()
+    }
+
     /// Sends a query to all members, including this one. Answers come as [`Output::Acked`] and [`Output::Responded`]
     /// until [`Output::QueryDone`].
     pub fn query(&mut self, now: Now, params: QueryParams, out: &mut Vec<Output>) -> Result<QueryId, QueryError> {

@@ -16,6 +16,7 @@ mod coalesce;
 mod config;
 pub mod consul;
 mod coordinates;
+mod doubles;
 mod event;
 mod events;
 pub mod identity;

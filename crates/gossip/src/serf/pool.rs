@@ -16,6 +16,7 @@ use super::broadcast::{BroadcastId, BroadcastQueue, transmit_limit};
 use super::coalesce::{MemberCoalescer, UserCoalescer};
 use super::config::Config;
 use super::coordinates::Coordinates;
+use super::doubles::Doubles;
 use super::event::{Event, IncomingQueryId, MemberEvent, MemberEventKind, UserEvent};
 use super::events::{DedupResult, EVENT_SIZE_MAX, EventLog, QueryLog};
 use super::identity::{Identity, merge};
@@ -27,7 +28,7 @@ use super::roster::{LeaveIntent, Roster};
 use super::snapshot::{Recorder, Replayed, SnapshotWrite};
 use super::{Admission, KeyringChange, Output, internal};
 use crate::coordinate::Rejected;
-use crate::delegate::{Delegate, Node};
+use crate::delegate::{Delegate, Node, NodeState};
 use crate::io::{self, Level, Now, Peer};
 use crate::keyring::Keyring;
 
@@ -95,6 +96,7 @@ pub(super) struct Pool {
     reconnect_at: Now,
     check_queues_at: Now,
     complaints: Complaints,
+    pub(super) doubles: Doubles,
     /// Messages to ourselves.
     loopback: VecDeque<Bytes>,
     ids: u64,
@@ -156,6 +158,7 @@ impl Pool {
             reconnect_at: now + config.reconnect_interval,
             check_queues_at: now + config.queue_check_interval,
             complaints: Complaints::default(),
+            doubles: Doubles::default(),
             loopback: VecDeque::new(),
             ids: 0,
             out: Vec::new(),
@@ -481,8 +484,16 @@ impl Pool {
         .fold(regular, Now::min)
     }
 
+    fn note_same_id(&mut self, peer: &Node) {
+        let Some(id) = self.config.tags.get("id").filter(|id| *id == Member::candidate(peer).tag("id")) else { return };
+        if peer.state == NodeState::Alive && !peer.name.eq_ignore_ascii_case(&self.config.name) {
+            self.doubles.note(&peer.name, format!("{} at {} has its node ID {id} too", peer.name, peer.address));
+        }
+    }
+
     /// Runs the timers that are due.
     pub(super) fn tick(&mut self, now: Now) {
+        self.doubles.tick(now);
         self.drain_loopback(now);
         self.close_queries(now);
         self.forget_pruned(now);
@@ -657,11 +668,11 @@ impl Delegate for Pool {
 
     fn allow_merge(&mut self, peers: &[Node]) -> Result<(), String> {
         let members: Vec<_> = peers.iter().map(Member::candidate).collect();
-        self.admission.join(&members)
+        self.admission.join(&members).inspect_err(|_| peers.iter().for_each(|peer| self.note_same_id(peer)))
     }
 
     fn allow_alive(&mut self, peer: &Node) -> Result<(), String> {
-        self.admission.admit(&[Member::candidate(peer)])
+        self.admission.admit(&[Member::candidate(peer)]).inspect_err(|_| self.note_same_id(peer))
     }
 
     fn foreign_members(&self, peers: &[Node]) -> Result<BTreeSet<String>, String> {
@@ -677,6 +688,7 @@ impl Delegate for Pool {
     }
 
     fn joined(&mut self, now: Now, node: &Node, _outputs: &mut Vec<io::Output>) {
+        self.doubles.forget(&node.name);
         let tags = self.tags_of(now, node);
         let joined = self.roster.joined(now, node, tags);
         if joined.failed_for.is_some_and(|failed_for| failed_for < self.config.flap_timeout) {
@@ -688,6 +700,7 @@ impl Delegate for Pool {
     }
 
     fn left(&mut self, now: Now, node: &Node, _outputs: &mut Vec<io::Output>) {
+        self.doubles.forget(&node.name);
         let Some(member) = self.roster.gone(now, &node.name) else {
             return;
         };
@@ -712,6 +725,9 @@ impl Delegate for Pool {
     }
 
     fn conflict(&mut self, now: Now, existing: &Node, other: &Node, _outputs: &mut Vec<io::Output>) {
+        let description = format!("{} and {} both have the name {}", existing.address, other.address, other.name);
+        self.doubles.note(&other.name, description);
+
         if existing.name != self.config.name {
             self.complain(now, Level::Warn, || {
                 format!(

@@ -734,3 +734,36 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn only_a_conflict_that_lasts_is_a_double() {
+    struct Closed;
+    impl crate::serf::Admission for Closed {
+        fn admit(&self, _: &[Member]) -> Result<(), String> {
+            Err("refused".to_owned())
+        }
+    }
+
+    let mut pool = pool();
+    pool.admission = Box::new(Closed);
+    pool.config.tags.insert("id".into(), "ours".into());
+    let mut doubles_at = |seconds: u32, has_moved: bool| {
+        pool.tick(seconds * S);
+        if has_moved {
+            pool.joined(seconds * S, &node("moved", 5, &[]), &mut vec![]);
+        } else if seconds < 100 {
+            pool.conflict(seconds * S, &node("twin", 2, &[]), &node("twin", 3, &[]), &mut vec![]);
+            pool.conflict(seconds * S, &node("moved", 4, &[]), &node("moved", 5, &[]), &mut vec![]);
+            pool.allow_alive(&node("clone", 6, &[("id", "ours")])).unwrap_err();
+            pool.allow_merge(&[node("stranger", 7, &[("id", "other")])]).unwrap_err();
+        }
+        pool.doubles.lasting()
+    };
+
+    assert_eq!([doubles_at(1, false), doubles_at(40, false), doubles_at(50, true)].concat(), [""; 0]);
+    assert_eq!(
+        doubles_at(90, false),
+        ["clone at 10.0.0.6:8301 has its node ID ours too", "10.0.0.2:8301 and 10.0.0.3:8301 both have the name twin"]
+    );
+    assert_eq!(doubles_at(300, false), [""; 0]);
+}
