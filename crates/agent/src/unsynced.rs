@@ -19,6 +19,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::Agent;
+use crate::pool::DirectPacket;
 
 /// A shorter lag is usual while the agent moves to another server.
 const LAG_MIN: Duration = Duration::from_secs(3);
@@ -61,7 +62,8 @@ async fn send_notices(agent: &Agent) {
 
             let members = agent.lan_view().unwrap_or_default();
             let servers = members.iter().filter(|member| is_server(member));
-            agent.send_direct(servers.map(|server| (server.name.clone(), notice.clone())).collect()).await;
+            let notices = servers.map(|server| DirectPacket::new(server.name.clone(), notice.clone()));
+            agent.send_insistently(notices.collect()).await;
             sleep(NOTICE_INTERVAL_PER_MEMBER.mul_f64(members.len() as f64).max(NOTICE_INTERVAL_MIN)).await;
         }
     }
@@ -84,7 +86,7 @@ async fn handle_packets(agent: &Agent, mut packets: mpsc::Receiver<Bytes>, writt
                 (Message::Question(server, question), _) if find(&members, &server).is_some_and(is_server) => {
                     let own = own.get_or_insert_with(|| OwnInstances::of(&agent.local()));
                     let answer = own.answer(&question, agent.shared.sync_lag.borrow().as_secs());
-                    replies.push((server, Message::Answer(answer).encode()));
+                    replies.push(DirectPacket::new(server, Message::Answer(answer).encode()));
                 }
                 (Message::Answer(answer), Some(leader)) => {
                     if let Some(write) = leader.unsynced.take_answer(&answer).filter(|_| writes.len() < WRITES_MAX) {
@@ -96,7 +98,7 @@ async fn handle_packets(agent: &Agent, mut packets: mpsc::Receiver<Bytes>, writt
             }
         }
 
-        agent.send_direct(replies).await;
+        agent.send_insistently(replies).await;
         sleep(BATCH_PAUSE).await;
     }
 }
@@ -125,17 +127,20 @@ async fn review_added_checks(agent: &Agent, written: &Notify) {
         if packets.is_empty() {
             let _ = timeout(SEARCH_INTERVAL, written.notified()).await;
         } else {
-            agent.send_direct(packets).await;
+            agent.send_insistently(packets).await;
         }
     }
 }
 
-fn questions(leader: &Features, members: &[Member], node: &str) -> Vec<(String, Bytes)> {
+fn questions(leader: &Features, members: &[Member], node: &str) -> Vec<DirectPacket> {
     let Some(member) = find(members, node) else { return Vec::new() };
-    let packet = |question| Message::Question(leader.server.config().node_name.clone(), question).encode();
+    let needs_tcp = leader.unsynced.is_silent(&member.name);
+    let packet = |question| {
+        let payload = Message::Question(leader.server.config().node_name.clone(), question).encode();
+        DirectPacket { to: member.name.clone(), payload, needs_tcp }
+    };
 
-    let questions = leader.unsynced.question_agent(&member.name, member.tag("id"));
-    questions.into_iter().map(|question| (member.name.clone(), packet(question))).collect()
+    leader.unsynced.question_agent(&member.name, member.tag("id")).into_iter().map(packet).collect()
 }
 
 fn find<'a>(members: &'a [Member], name: &str) -> Option<&'a Member> {

@@ -32,6 +32,20 @@ const PAUSE_PER_MEMBER: Duration = Duration::from_micros(100);
 /// How many packets from other agents may wait.
 const DIRECT_MAX: usize = 1024;
 
+/// A packet for one member.
+pub(crate) struct DirectPacket {
+    pub to: String,
+    pub payload: Bytes,
+    /// UDP may not reach that member.
+    pub needs_tcp: bool,
+}
+
+impl DirectPacket {
+    pub(crate) fn new(to: String, payload: Bytes) -> Self {
+        DirectPacket { to, payload, needs_tcp: false }
+    }
+}
+
 /// A handle to a pool that this agent is in.
 #[derive(Clone)]
 pub(super) struct Pool {
@@ -354,6 +368,19 @@ impl Pool {
             serf.memberlist().health_score()
         };
         self.shared.handle.run(send).await.ok()
+    }
+
+    /// Sends packets to members by name. While this member seems to lack UDP, all go over TCP too.
+    pub(super) async fn send_insistently(&self, packets: Vec<DirectPacket>) {
+        let send = move |serf: &mut Serf, now, out: &mut Vec<Output>| {
+            for DirectPacket { to, payload, needs_tcp } in packets {
+                serf.send_direct(now, &to, &payload, out);
+                if needs_tcp || serf.memberlist().lacks_udp() {
+                    serf.send_direct_by_tcp(now, &to, &payload, out);
+                }
+            }
+        };
+        let _ = self.shared.handle.run(send).await;
     }
 
     pub(super) async fn doubles(&self) -> Vec<String> {

@@ -31,6 +31,7 @@ use tokio::sync::{Notify, mpsc, watch};
 
 pub(crate) use self::join::resolve_servers;
 pub use self::keys::{KeyringOperation, KeyringResponse};
+pub(crate) use self::member::DirectPacket;
 use self::member::Pool;
 use self::tags::{adjusted, identity_of, set_identity, set_side};
 use crate::Agent;
@@ -447,6 +448,13 @@ impl Agent {
     /// Sends packets to members of the LAN pool. Returns this member's health score.
     pub(crate) async fn send_direct(&self, packets: Vec<(String, bytes::Bytes)>) -> Option<u32> {
         self.pool(false)?.send_direct(packets).await
+    }
+
+    /// Like [`Agent::send_direct`], for the few packets that must arrive although UDP is blocked.
+    pub(crate) async fn send_insistently(&self, packets: Vec<DirectPacket>) {
+        if let Some(pool) = self.pool(false) {
+            pool.send_insistently(packets).await;
+        }
     }
 
     async fn handle_pool_events(self, mut events: mpsc::Receiver<PoolEvent>, flood: Arc<Notify>) {

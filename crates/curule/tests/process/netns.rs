@@ -215,6 +215,15 @@ impl Node {
         ));
     }
 
+    /// Also drops the UDP packets that it sends. Call it after [`Node::block_rpc`].
+    pub(crate) fn block_udp(&self) {
+        run(&format!(
+            "tc filter add dev {} ingress protocol ip u32 match ip protocol 17 0xff \
+             action mirred egress redirect dev hole",
+            self.port()
+        ));
+    }
+
     pub(crate) fn unblock_rpc(&self) {
         run(&format!("tc qdisc del dev {} clsact", self.port()));
     }

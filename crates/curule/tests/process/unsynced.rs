@@ -95,6 +95,26 @@ fn failing_instances_leave_discovery_although_the_rpc_port_is_blocked() {
 }
 
 #[test]
+fn failing_instances_leave_discovery_although_udp_is_blocked_too() {
+    in_own_network("unsynced::failing_instances_leave_discovery_although_udp_is_blocked_too", |net| {
+        let servers = three_with(net, PATIENT);
+        let node = net.node(4);
+        let (_home, client) = client_on(&node, &servers);
+        let server = &servers[0].process;
+        register(&client, "");
+        await_catalog(server, "123", 0);
+
+        node.block_rpc("10.7.0.0/24");
+        node.block_udp();
+        order(&client, "check/fail/service:1");
+        await_catalog(server, "23", 1);
+
+        order(&client, "check/pass/service:1");
+        await_catalog(server, "123", 0);
+    });
+}
+
+#[test]
 fn a_failure_is_reported_although_the_token_of_its_service_is_gone() {
     let cluster = Fixture::servers(1).clients(1).config(ACL).start();
     let server = &cluster.servers[0].1;

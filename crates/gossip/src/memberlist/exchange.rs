@@ -15,6 +15,8 @@ use crate::delegate::{Delegate, Node, NodeState};
 use crate::io::{ExchangeError, Now, Output, Peer, StreamId};
 
 const EXCHANGES_MAX: usize = 1024;
+/// Messages of the layer above must leave room for pings and joins.
+const USER_EXCHANGES_MAX: usize = 32;
 /// In pools with more members exchanges are rarer, so that their number does not grow with the square of the pool.
 const SCALE_PUSH_PULL_ABOVE: usize = 32;
 /// From this many members on, exchanging the full state is expensive enough to save work in joins.
@@ -100,6 +102,10 @@ impl Exchanges {
         body: &[u8],
         outputs: &mut Vec<Output>,
     ) -> Result<(), SendError> {
+        if self.running.values().filter(|other| matches!(other.purpose, Purpose::User)).count() >= USER_EXCHANGES_MAX {
+            return Err(SendError::Busy);
+        }
+
         let running = Running { purpose: Purpose::User, to: to.clone(), since: now };
         let exchange = self.start(running).ok_or(SendError::Busy)?;
         let message = Stream::User(Bytes::copy_from_slice(body)).encode();

@@ -95,6 +95,7 @@ pub struct Memberlist {
     awareness: Awareness,
     /// One bit for each of the last answered probes. It is set if the direct ack has not come in time.
     late_probes: u32,
+    lacks_udp: bool,
     probe: Option<Probe>,
     relays: Relays,
     exchanges: Exchanges,
@@ -147,6 +148,7 @@ impl Memberlist {
             tells: 0,
             awareness: Awareness::new(config.awareness_max_multiplier),
             late_probes: 0,
+            lacks_udp: false,
             probe: None,
             relays: Relays::default(),
             exchanges: Exchanges::default(),
@@ -301,6 +303,12 @@ impl Memberlist {
     #[must_use]
     pub fn late_probes(&self) -> u32 {
         self.late_probes.count_ones()
+    }
+
+    /// Whether the last answered probe has got its ack only over TCP.
+    #[must_use]
+    pub fn lacks_udp(&self) -> bool {
+        self.lacks_udp
     }
 
     #[must_use]

@@ -109,6 +109,7 @@ impl Memberlist {
                         )
                     });
                     self.note_answer(true);
+                    self.lacks_udp = true;
                 } else {
                     self.fail_probe(turn, probe.target.name, probe.incarnation, nacks_wanted, nacks);
                 }
@@ -194,6 +195,7 @@ impl Memberlist {
         self.finish_probe(turn, &probe);
         let is_late = matches!(probe.phase, Phase::Indirect { .. });
         self.note_answer(is_late);
+        self.lacks_udp = false;
         // A later ack may have come through another member, so it does not measure the round trip.
         if !is_late {
             let rtt = turn.now.saturating_sub(probe.sent);

@@ -258,6 +258,15 @@ impl Serf {
         self.settle(now, Vec::new(), out);
     }
 
+    /// Like [`Serf::send_direct`], for a member that gets no UDP. The message is dropped if too many are under way.
+    pub fn send_direct_by_tcp(&mut self, now: Now, name: &str, payload: &[u8], out: &mut Vec<Output>) {
+        let mut list_out = Vec::new();
+        if self.member(name).is_some_and(|member| member.status == MemberStatus::Alive) {
+            let _ = self.list.send_to(name, &[&[DIRECT], payload].concat(), true, now, &mut list_out);
+        }
+        self.settle(now, list_out, out);
+    }
+
     /// Describes the live agents that have had the name of another member, or this one's node ID, for some time.
     #[must_use]
     pub fn doubles(&self) -> Vec<String> {

@@ -33,6 +33,7 @@ pub(crate) struct Inquiry {
 struct Asked {
     at: Instant,
     lag_s: u64,
+    is_silent: bool,
 }
 
 struct Open {
@@ -54,7 +55,8 @@ impl Inquiry {
         if self.open.len() >= OPEN_MAX || self.agents.get(node).is_some_and(|asked| now < asked.at + ASK_INTERVAL_MIN) {
             return Vec::new();
         }
-        self.agents.entry(node.to_owned()).or_insert(Asked { at: now, lag_s: 0 }).at = now;
+        let lag_s = self.agents.get(node).map_or(0, |asked| asked.lag_s);
+        self.agents.insert(node.to_owned(), Asked { at: now, lag_s, is_silent: true });
 
         let all = unsynced::instances(state, node, node_id);
         // An agent without instances still tells its lag.
@@ -66,6 +68,10 @@ impl Inquiry {
             Question { number, instances: part.iter().map(|row| hashes_of(&row.service)).collect() }
         });
         questions.collect()
+    }
+
+    pub(super) fn is_silent(&self, node: &str) -> bool {
+        self.agents.get(node).is_some_and(|asked| asked.is_silent)
     }
 
     fn sweep(&mut self, now: Instant) {
@@ -81,6 +87,7 @@ impl Inquiry {
         let Some(open) = self.open.remove(&answer.number).filter(|open| now < open.until) else { return Vec::new() };
         if let Some(asked) = self.agents.get_mut(&open.node) {
             asked.lag_s = answer.lag_s;
+            asked.is_silent = false;
         }
 
         let changes = open.instances.iter().zip(&answer.instances).filter_map(|(row, said)| change(row, *said));

@@ -44,6 +44,12 @@ impl Unsynced {
         self.inquiry.lock().ask(node, node_id, &self.server.state(), Instant::now(), rand::random)
     }
 
+    /// Whether this member has not answered its last questions.
+    #[must_use]
+    pub fn is_silent(&self, node: &str) -> bool {
+        self.inquiry.lock().is_silent(node)
+    }
+
     /// Returns the write that follows from an answer. It may be dropped or fail, because the agent is asked again.
     pub fn take_answer(&self, answer: &Answer) -> Option<impl Future<Output = ()> + use<>> {
         let ops = self.inquiry.lock().take(answer, Instant::now());
