@@ -85,6 +85,7 @@ fn agent_settings() -> agent::Settings {
         check_update_interval: HOUR,
         check_output_max: 0,
         disable_check_redirects: false,
+        watches_ports: false,
         check_tls: Default::default(),
         external_checks: None,
         esm_service: String::new(),

@@ -11,6 +11,7 @@ compile_error!("Curule supports Linux, macOS and Windows");
 pub mod clocks;
 pub mod files;
 pub mod host;
+pub mod listeners;
 pub mod profile;
 pub mod programs;
 pub mod service;
@@ -34,6 +35,8 @@ pub enum Feature {
     CpuProfiles,
     /// The profiles of memory, threads and scheduling.
     KernelProfiles,
+    /// Listing the sockets that listen.
+    WatchingPorts,
 }
 
 const SYSTEM: &str = cfg_select! {
@@ -45,7 +48,7 @@ const SYSTEM: &str = cfg_select! {
 impl Feature {
     pub fn require(self) -> io::Result<()> {
         let is_supported = match self {
-            Feature::Iptables | Feature::KernelProfiles => cfg!(target_os = "linux"),
+            Feature::Iptables | Feature::KernelProfiles | Feature::WatchingPorts => cfg!(target_os = "linux"),
             Feature::ServiceChecks => !cfg!(target_os = "macos"),
             Feature::Servers
             | Feature::UnixSockets
@@ -68,6 +71,7 @@ impl Feature {
             Feature::StartingEnvoy => ("starting Envoy is", "; print its configuration with -bootstrap"),
             Feature::CpuProfiles => ("CPU profiles are", ""),
             Feature::KernelProfiles => ("profiles of memory and threads are", ""),
+            Feature::WatchingPorts => ("watching ports is", ""),
         };
         io::Error::new(io::ErrorKind::Unsupported, format!("{subject} not supported yet on {SYSTEM}{advice}"))
     }

@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use net::http_client::Proxies;
+use net::http_client::{Proxies, Url};
 use net::networks::Networks;
 
 use super::Verdict;
@@ -194,6 +194,16 @@ impl Probe {
             | Probe::Docker(Docker { timeout, .. })
             | Probe::OsService(OsService { timeout, .. })
             | Probe::Script(Script { timeout, .. }) => *timeout,
+        }
+    }
+
+    /// The `host:port` that it connects to.
+    pub(super) fn tcp_address(&self) -> Option<String> {
+        match self {
+            Probe::Http(http) => Url::parse(&http.url).ok().map(|url| url.dial_address()),
+            Probe::Tcp(Tcp { address, .. }) | Probe::H2Ping(H2Ping { target: address, .. }) => Some(address.clone()),
+            Probe::Grpc(grpc) => grpc.target.split('/').next().map(str::to_owned),
+            Probe::Udp(_) | Probe::Ping(_) | Probe::Docker(_) | Probe::OsService(_) | Probe::Script(_) => None,
         }
     }
 

@@ -1,6 +1,6 @@
 //! Runs checks at their intervals, each check one run at a time.
 //!
-//! Invariants: after the first runs, each run starts one interval after the last one ended, or up to [`TICK`] sooner;
+//! Invariants: after the first runs, each regular run starts one interval after the last one ended, or up to [`TICK`] sooner;
 //! a killed program is waited for before the check runs again; dropping a runner stops its check and kills the program
 //! it was running; when the receiver of reports is slow, checks wait, so that no report is lost and none pile up.
 //! Not here: choosing random numbers, and what the runs share (`attempt.rs`).
@@ -11,8 +11,10 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
 use super::attempt::{Attempt, Attempts};
+use super::pause::Pause;
+use super::ports::Port;
 use super::probe::Probe;
-use super::{INTERVAL_MIN, Reporter};
+use super::{INTERVAL_MIN, Reporter, Verdict};
 
 /// A run whose failure may be the agent's own is repeated, after this pause.
 const REPEAT_PAUSE: Duration = Duration::from_millis(250);
@@ -93,34 +95,47 @@ impl Drop for Runner {
 }
 
 impl Runner {
-    pub(super) fn start(probe: Probe, schedule: Schedule, attempts: Arc<Attempts>, reporter: Reporter) -> Runner {
+    pub(super) fn start(
+        probe: Probe,
+        schedule: Schedule,
+        port: Option<Port>,
+        attempts: Arc<Attempts>,
+        reporter: Reporter,
+    ) -> Runner {
         static FIRST_START: LazyLock<Instant> = LazyLock::new(Instant::now);
 
         Runner::follow(async move {
-            let mut pause = schedule.first_delay;
+            let mut waiting = Pause::new(port);
+            let mut regular = tokio::time::Instant::now() + schedule.first_delay;
             let mut next_pause = schedule.second_delay;
             let mut must_wait = false;
             let mut answered_at: Option<Instant> = None;
             let mut usual = Duration::ZERO;
             let mut doubted_since = None;
             loop {
-                let sleep = tokio::time::sleep(pause);
-                let due = sleep.deadline();
-                sleep.await;
+                let due = waiting.until(regular).await;
+                let is_extra = due < regular;
 
                 let attempt = attempts.make(&probe, due, schedule.interval, must_wait, usual).await;
                 usual = attempt.as_ref().map_or(Duration::ZERO, |attempt| attempt.usual);
                 answered_at =
                     attempt.as_ref().filter(|attempt| !attempt.has_hung).map(|_| Instant::now()).or(answered_at);
                 must_wait = attempt.is_none() || answered_at.is_none_or(|at| at.elapsed() > RECENT);
-                pause = REPEAT_PAUSE;
-                let Some(Attempt { verdict, lingering, is_doubtful, .. }) = attempt else { continue };
+                let mut pause = REPEAT_PAUSE;
+                let Some(Attempt { verdict, lingering, is_doubtful, .. }) = attempt else {
+                    regular = tokio::time::Instant::now() + pause;
+                    continue;
+                };
 
                 doubted_since = is_doubtful.then(|| doubted_since.unwrap_or_else(Instant::now));
                 if doubted_since.is_none_or(|since| since.elapsed() >= DOUBT_MAX) {
                     tracing::debug!(check = %reporter.check_id, status = %verdict.status, "check ran");
-                    if !reporter.report(verdict).await {
+                    waiting.note_result(verdict.status);
+                    if !reporter.report(Verdict { is_extra, ..verdict }).await {
                         return;
+                    }
+                    if is_extra {
+                        continue;
                     }
                     pause = std::mem::replace(&mut next_pause, schedule.interval);
                 }
@@ -128,7 +143,7 @@ impl Runner {
                 if let Some(lingering) = lingering {
                     lingering.end().await;
                 }
-                pause = until_tick(FIRST_START.elapsed(), pause);
+                regular = tokio::time::Instant::now() + until_tick(FIRST_START.elapsed(), pause);
             }
         })
     }
@@ -169,7 +184,7 @@ mod tests {
 
     fn start(line: &str, attempts: Arc<Attempts>) -> (Runner, impl Stream<Item = Verdict> + Unpin + use<>) {
         let (reporter, reports) = Reporter::for_test();
-        (Runner::start(script(line, BOUND), soon(), attempts, reporter), reports)
+        (Runner::start(script(line, BOUND), soon(), None, attempts, reporter), reports)
     }
 
     async fn next(reports: &mut (impl Stream<Item = Verdict> + Unpin)) -> Verdict {

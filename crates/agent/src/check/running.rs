@@ -18,6 +18,7 @@ use tokio::sync::Notify;
 
 use super::attempt::Attempts;
 use super::docker::Engine;
+use super::ports::Ports;
 use super::probe::{Probe, ProbeContext, Trust};
 use super::runner::{Runner, Schedule, StartQueue};
 use super::{Reporter, Verdict, alias};
@@ -29,6 +30,7 @@ const OPEN_FILES_DIVISOR: u64 = 2;
 pub(crate) struct Runners {
     pub attempts: Arc<Attempts>,
     starts: StartQueue,
+    ports: Option<Ports>,
     context: ProbeContext,
     /// Set if this agent runs checks of the catalog.
     pub(super) external: Option<ProbeContext>,
@@ -39,6 +41,7 @@ impl Runners {
         Runners {
             attempts: Arc::new(Attempts::new(net::listen::share_of_open_files(OPEN_FILES_DIVISOR))),
             starts: StartQueue::default(),
+            ports: settings.watches_ports.then(Ports::default),
             context: ProbeContext::new(
                 settings.check_output_max,
                 settings.disable_check_redirects,
@@ -87,7 +90,8 @@ impl Runners {
         } else {
             Schedule::spread(interval, random)
         };
-        Runner::start(probe, schedule, Arc::clone(&self.attempts), reporter)
+        let port = self.ports.as_ref().and_then(|ports| ports.watch(&probe.tcp_address()?));
+        Runner::start(probe, schedule, port, Arc::clone(&self.attempts), reporter)
     }
 }
 

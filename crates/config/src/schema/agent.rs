@@ -54,6 +54,7 @@ pub static AGENT: Schema = Schema {
         boolean("disable_keyring_file").about("changed gossip keys are not saved in the data directory"),
         boolean("disable_kv_key_validation")
             .about("`false` refuses to write keys with `..`, or with a space at either end"),
+        boolean("disable_port_watch").about("checks do not run at once when their local port closes or opens"),
         boolean("disable_remote_exec").about("the agent ignores `curule exec`"),
         boolean("disable_update_check").about("no effect: Curule never looks for updates"),
         boolean("discard_check_output").about("the output of checks is not stored in the catalog"),

@@ -4,6 +4,7 @@
 
 pub mod alias;
 pub mod definition;
+pub mod extra_runs;
 pub mod output;
 pub mod thresholds;
 pub(crate) mod ttl;
@@ -61,6 +62,8 @@ pub struct Verdict {
     pub output: String,
     /// Compat: a script that timed out or could not start is critical at once, whatever the thresholds say.
     pub is_final: bool,
+    /// The check has run outside of its interval.
+    pub is_extra: bool,
     /// Set if the run has failed before it could look at its target.
     pub obstacle: Option<Obstacle>,
 }
@@ -81,7 +84,7 @@ pub enum Obstacle {
 
 impl Verdict {
     pub fn new(status: Status, output: impl Into<String>) -> Verdict {
-        Verdict { status, output: output.into(), is_final: false, obstacle: None }
+        Verdict { status, output: output.into(), is_final: false, is_extra: false, obstacle: None }
     }
 
     pub fn passing(output: impl Into<String>) -> Verdict {

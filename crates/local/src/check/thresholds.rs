@@ -36,6 +36,9 @@ impl Thresholds {
         if verdict.is_final {
             return Some(verdict);
         }
+        if verdict.is_extra {
+            return self.pass_extra(verdict, is_critical);
+        }
         match verdict.status {
             // Compat: a warning counts as a success here.
             Status::Passing | Status::Warning => {
@@ -54,6 +57,26 @@ impl Thresholds {
             }
         }
     }
+
+    /// An extra run counts only if one result is enough. Otherwise a threshold would no longer stand for a time.
+    fn pass_extra(&mut self, verdict: Verdict, is_critical: bool) -> Option<Verdict> {
+        if verdict.status != Status::Critical {
+            let is_enough = self.success_before_passing <= 1;
+            // A crash loop must still reach the threshold for failures.
+            if is_enough && is_critical {
+                self.failures = 0;
+            }
+            return is_enough.then_some(verdict);
+        }
+
+        let status = match self.failures_before_critical {
+            ..=1 => Status::Critical,
+            _ if self.failures_before_warning <= 1 && !is_critical => Status::Warning,
+            _ => return None,
+        };
+        self.successes = 0;
+        Some(Verdict { status, ..verdict })
+    }
 }
 
 #[cfg(test)]
@@ -62,18 +85,20 @@ mod tests {
     use super::Thresholds;
 
     /// Feeds `p`, `w`, `c` to a check that shows `initial` at first, and expects what is published, `-` for nothing.
+    /// Capital letters are extra runs.
     fn check(thresholds: (i64, i64, i64), initial: Status, results: &str, expect: &str) {
         let mut counters = Thresholds::new(thresholds.0, thresholds.1, thresholds.2);
         let mut shown = initial;
         let published: String = results
             .chars()
             .map(|letter| {
-                let status = match letter {
+                let status = match letter.to_ascii_lowercase() {
                     'p' => Status::Passing,
                     'w' => Status::Warning,
                     _ => Status::Critical,
                 };
-                match counters.pass(Verdict::new(status, ""), shown == Status::Critical) {
+                let verdict = Verdict { is_extra: letter.is_uppercase(), ..Verdict::new(status, "") };
+                match counters.pass(verdict, shown == Status::Critical) {
                     None => '-',
                     Some(verdict) => {
                         shown = verdict.status;
@@ -106,6 +131,14 @@ mod tests {
     fn failures_never_improve_a_status() {
         check((0, 1, 3), Status::Critical, "ccc", "ccc");
         check((2, 1, 2), Status::Critical, "cpcpp", "c-c-p");
+    }
+
+    #[test]
+    fn extra_runs_count_only_if_one_result_is_enough() {
+        check((0, 0, 0), Status::Passing, "CPC", "cpc");
+        check((0, 0, 3), Status::Passing, "CCCcPcPcPcc", "----p-pcp--");
+        check((0, 1, 3), Status::Passing, "CCccc", "wwwwc");
+        check((3, 0, 0), Status::Passing, "CPPPppp", "c-----p");
     }
 
     #[test]

@@ -171,7 +171,7 @@ impl Url {
     }
 
     /// What to dial: the host with the scheme's port when none is written.
-    pub(crate) fn dial_address(&self) -> String {
+    pub fn dial_address(&self) -> String {
         let port = self.port().unwrap_or(if self.scheme == Scheme::Https { "443" } else { "80" });
         match self.host_name() {
             // Compat: an IPv6 address needs no brackets if a port follows it.
