@@ -60,7 +60,7 @@ fn server_config(management: Option<&str>) -> server::Config {
         trailing_logs: 0,
         state_quota: None,
         limits: Default::default(),
-        raft_multiplier: 1,
+        timing: server::Timing::of_multiplier(1),
         acls: management.map(|_| acl::DefaultPolicy::Allow),
         key_list_policy: false,
         bootstrap: true,

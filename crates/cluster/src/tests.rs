@@ -24,7 +24,7 @@ pub(crate) fn config() -> Config {
         trailing_logs: 10,
         state_quota: None,
         limits: state::Limits::default(),
-        raft_multiplier: 1,
+        timing: server::Timing::of_multiplier(1),
         acls: None,
         key_list_policy: false,
         bootstrap: true,

@@ -81,7 +81,6 @@ const GENERAL: &[(&str, Default)] = &[
     ("max_query_time", Text("600s")),
     ("peering.enabled", Bool(true)),
     ("performance.leave_drain_time", Text("5s")),
-    ("performance.raft_multiplier", Integer(5)),
     ("performance.rpc_hold_timeout", Text("7s")),
     ("performance.grpc_keepalive_interval", Text("30s")),
     ("performance.grpc_keepalive_timeout", Text("20s")),

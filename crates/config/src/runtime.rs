@@ -361,6 +361,8 @@ pub struct Logging {
 pub struct Performance {
     pub leave_drain_time: GoDuration,
     pub raft_multiplier: i64,
+    /// The multiplier is not written, so it is only an upper bound.
+    pub adapts_raft_timeouts: bool,
     pub rpc_hold_timeout: GoDuration,
 }
 

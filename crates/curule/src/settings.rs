@@ -50,7 +50,7 @@ pub(crate) fn server(runtime: &Runtime, node_id: &str, tls: Policy) -> server::C
         trailing_logs: number(runtime.raft.trailing_logs),
         state_quota: runtime.merged.unsigned("limits.state_quota_bytes").filter(|bytes| *bytes > 0),
         limits: limits(runtime),
-        raft_multiplier: u32::try_from(runtime.performance.raft_multiplier).unwrap_or(1),
+        timing: timing(runtime),
         acls: acls(runtime),
         key_list_policy: runtime.acl.enable_key_list_policy,
         bootstrap: runtime.dev_mode || runtime.bootstrap || runtime.bootstrap_expect == 1,
@@ -58,6 +58,11 @@ pub(crate) fn server(runtime: &Runtime, node_id: &str, tls: Policy) -> server::C
         dialer: dialer(runtime, tls),
         tasks: Default::default(),
     }
+}
+
+fn timing(runtime: &Runtime) -> server::Timing {
+    let timing = server::Timing::of_multiplier(u32::try_from(runtime.performance.raft_multiplier).unwrap_or(1));
+    if runtime.performance.adapts_raft_timeouts { timing.adaptive() } else { timing }
 }
 
 fn mirror(written: &config::runtime::KvMirror) -> cluster::Mirror {

@@ -1,6 +1,7 @@
 //! Several replicas that are connected by a network in memory; time is virtual.
 
 mod feature_level;
+mod reaction;
 mod repair;
 mod repair_steps;
 mod replication;
@@ -47,6 +48,9 @@ struct Pool {
     /// These receive nothing, but others receive what they send.
     deaf: BTreeSet<u64>,
     turns: BTreeMap<u64, Vec<Turn>>,
+    timing: Timing,
+    /// Heartbeats name no tick.
+    is_older: bool,
 }
 
 fn founding(ids: &[&str]) -> Configuration {
@@ -64,6 +68,10 @@ fn set(key: &str) -> Vec<u8> {
 
 impl Pool {
     fn new(ids: &[&str]) -> Self {
+        Pool::timed(ids, Timing::of_multiplier(1))
+    }
+
+    fn timed(ids: &[&str], timing: Timing) -> Self {
         let mut pool = Pool {
             now: Moment(1),
             wire: Wire::default(),
@@ -71,6 +79,8 @@ impl Pool {
             cut: BTreeSet::new(),
             deaf: BTreeSet::new(),
             turns: BTreeMap::new(),
+            timing,
+            is_older: false,
         };
         for id in ids {
             pool.add(id, Some(founding(ids)));
@@ -86,7 +96,7 @@ impl Pool {
         let settings = Settings {
             id: id.to_owned(),
             limits: Limits::default(),
-            timing: Timing::of_multiplier(1),
+            timing: self.timing,
             seed: 3,
             founding,
             asks_first: false,
@@ -108,7 +118,10 @@ impl Pool {
             }
             // Answers arrive in the next step.
             let said = std::mem::take(&mut *self.wire.lock().unwrap());
-            for (to, parcel, state) in said {
+            for (to, mut parcel, state) in said {
+                if self.is_older {
+                    parcel.message.request_snapshot = parcel.message.request_snapshot.min(1);
+                }
                 let from = parcel.message.from;
                 let is_snapshot = state.is_some();
                 let is_cut = self.cut.contains(&to) || self.cut.contains(&from) || self.deaf.contains(&to);

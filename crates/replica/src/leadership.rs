@@ -1,8 +1,7 @@
 //! Tracks, confirms and transfers leadership.
 //!
 //! Invariants:
-//! - Ticks are never closer together than [`Timing`](crate::Timing) says, so that a lease ends before a follower starts
-//!   an election.
+//! - A server starts no election before its pledge to a leader has ended, unless that leader hands over.
 //! - A server that does not lead has no lease, and does not confirm that it leads.
 //!
 //! Not here: what only a leader does (`leader/`).
@@ -12,6 +11,7 @@ use std::collections::BTreeMap;
 use raft::{INVALID_ID, StateRole};
 
 use crate::configuration::{Peer, number_of};
+use crate::timing::LEASE_TICKS;
 use crate::{Error, Lease, Moment, OWN, ProposalId, Replica, Turn};
 
 /// Maximum number of rounds in flight. Heartbeats are sent every few ticks, and a leader without responses steps down.
@@ -32,7 +32,15 @@ pub(crate) struct Rounds {
     last: u64,
     /// Requests for a confirmation since the last round.
     asked: Vec<ProposalId>,
-    sent: BTreeMap<u64, (Moment, Vec<ProposalId>)>,
+    sent: BTreeMap<u64, Round>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Round {
+    began: Moment,
+    /// The shortest tick that a heartbeat has named since then. Any of them may have been the one that was answered.
+    tick_ns: i64,
+    pub asked: Vec<ProposalId>,
 }
 
 impl Rounds {
@@ -40,19 +48,23 @@ impl Rounds {
         self.asked.push(id);
     }
 
-    pub(crate) fn answered(&mut self, round: u64) -> Option<(Moment, Vec<ProposalId>)> {
+    pub(crate) fn answered(&mut self, round: u64) -> Option<Round> {
         self.sent.remove(&round)
     }
 
-    fn begin(&mut self, now: Moment) -> u64 {
+    fn begin(&mut self, now: Moment, tick_ns: i64) -> u64 {
         self.last += 1;
-        self.sent.insert(self.last, (now, std::mem::take(&mut self.asked)));
+        self.sent.insert(self.last, Round { began: now, tick_ns, asked: std::mem::take(&mut self.asked) });
         self.last
+    }
+
+    fn shorten(&mut self, tick_ns: i64) {
+        self.sent.values_mut().for_each(|round| round.tick_ns = round.tick_ns.min(tick_ns));
     }
 
     fn abandon(&mut self) -> Vec<ProposalId> {
         let mut left = std::mem::take(&mut self.asked);
-        left.extend(std::mem::take(&mut self.sent).into_values().flat_map(|(_, asked)| asked));
+        left.extend(std::mem::take(&mut self.sent).into_values().flat_map(|round| round.asked));
         left
     }
 }
@@ -107,7 +119,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Begins to transfer leadership to another voter. [`Replica::leader`] shows whether that worked.
+    /// Begins to transfer leadership to another voter. [`Replica::leader`] shows whether that worked. New proposals are
+    /// refused, and the pending ones are completed first, so none ends with an unknown outcome.
     pub fn hand_over(&mut self, id: &str) -> Result<(), Error> {
         if !self.is_leader() {
             return Err(Error::NotLeader);
@@ -125,9 +138,24 @@ impl Replica {
         // From now on the other server may start an election at any time.
         self.lease_is_void_in = self.node.raft.term;
         self.lease.revoke();
+
+        let last_tick = self.ticks + self.settings.timing.election_ticks() as u64;
+        self.successor = Some((number, self.successor.map_or(last_tick, |(_, earlier)| earlier)));
+        self.transfer_if_settled();
+        Ok(())
+    }
+
+    /// Returns whether raft has begun the transfer.
+    pub(crate) fn transfer_if_settled(&mut self) -> bool {
+        let is_due = |(_, last_tick): &mut (u64, u64)| self.pending.is_empty() || self.ticks >= *last_tick;
+        let Some((number, _)) = self.successor.take_if(is_due) else { return false };
+        if self.node.raft.state != StateRole::Leader || self.node.raft.term != self.lease_is_void_in {
+            return false;
+        }
+
         self.node.transfer_leader(number);
         self.settle();
-        Ok(())
+        true
     }
 
     /// The most up-to-date other voter, preferring responsive ones.
@@ -135,7 +163,8 @@ impl Replica {
     pub fn heir(&self) -> Option<&Peer> {
         let progress = |number: u64| self.node.raft.prs().get(number).map_or(0, |progress| progress.matched);
         let others = self.configuration().peers.iter().filter(|(number, peer)| **number != self.me && peer.voter);
-        others.max_by_key(|(number, _)| (self.answers(**number), progress(**number))).map(|(_, peer)| peer)
+        let rank = |number: u64| (self.answers(number), progress(number), self.answered.get(&number));
+        others.max_by_key(|(number, _)| rank(**number)).map(|(_, peer)| peer)
     }
 
     /// Whether a server has answered this leader within an election timeout before the last tick.
@@ -167,12 +196,15 @@ impl Replica {
     /// Advances the clock of raft, and starts rounds of heartbeats on a leader.
     pub(crate) fn tick(&mut self, now: Moment) {
         if self.is_alone() {
+            // The first tick beside a peer must not seem late.
+            self.next_tick = self.next_tick.max(now);
             self.ask_round(now);
             return;
         }
         if self.next_tick <= now {
+            let has_slowed = self.adapt_pace(now);
             // Tick only once after a pause: messages that peers sent meanwhile may still be unread.
-            self.next_tick = now.after_ns(self.settings.timing.tick_ns());
+            self.next_tick = now.after_ns(self.pace.tick_ns());
             self.ticks += 1;
             if self.repair.is_some() || self.holds_back() && self.node.raft.state != StateRole::Leader {
                 // It starts no election, but must notice that its leader is gone.
@@ -180,15 +212,45 @@ impl Replica {
                 if self.ticks.is_multiple_of(self.settings.timing.election_ticks() as u64) {
                     self.call_peers();
                 }
+            } else if now < self.silent_until && self.node.raft.state == StateRole::Follower {
+                self.node.raft.election_elapsed += 1;
             } else {
                 self.node.tick();
             }
             self.settle();
-            if self.ticks.is_multiple_of(self.settings.timing.heartbeat_ticks() as u64) {
+            if has_slowed || self.ticks.is_multiple_of(self.settings.timing.heartbeat_ticks() as u64) {
                 self.begin_round(now);
             }
         }
         self.ask_round(now);
+    }
+
+    /// Sets the length of the next tick. Returns whether the followers must learn it at once.
+    fn adapt_pace(&mut self, now: Moment) -> bool {
+        let raft = &self.node.raft;
+        if raft.state != StateRole::Leader {
+            match raft.leader_id {
+                INVALID_ID => self.pace.await_election(self.heard, now),
+                _ => self.pace.await_heartbeat(raft.term),
+            }
+            return false;
+        }
+
+        let before = self.pace.tick_ns();
+        self.pace.note_delay(now.since_ns(self.next_tick), now);
+        self.pace.lead(now);
+        // An election would abandon the restore, and its entries take long.
+        if self.is_restoring() {
+            self.pace.be_patient();
+        }
+
+        let tick_ns = self.pace.tick_ns();
+        self.led = (self.node.raft.term, tick_ns);
+        self.rounds.shorten(tick_ns);
+        if tick_ns > before {
+            self.flows.hurry();
+        }
+        tick_ns > before
     }
 
     fn ask_round(&mut self, now: Moment) {
@@ -202,19 +264,20 @@ impl Replica {
             && self.node.raft.commit_to_current_term()
             && self.rounds.sent.len() < ROUNDS_MAX
         {
-            let round = self.rounds.begin(now);
+            let round = self.rounds.begin(now, self.pace.tick_ns());
             self.node.read_index(round.to_be_bytes().to_vec());
         }
     }
 
-    /// Extends the lease, after a quorum has answered the heartbeats that were sent at `sent`.
-    pub(crate) fn extend_lease(&mut self, sent: Moment) {
+    /// Extends the lease, after a quorum has answered the heartbeats of a round.
+    pub(crate) fn extend_lease(&mut self, round: &Round, now: Moment) {
         let leads = self.node.raft.state == StateRole::Leader;
         if leads {
-            self.heard = self.heard.max(Some(sent));
+            self.heard = self.heard.max(Some(round.began));
+            self.pace.note_delay(now.since_ns(round.began), now);
         }
         if leads && self.lease_is_void_in != self.node.raft.term && !self.is_alone() {
-            self.lease.extend(sent.after_ns(self.settings.timing.lease_ns()));
+            self.lease.extend(round.began.after_ns(LEASE_TICKS * round.tick_ns));
         }
     }
 
@@ -262,6 +325,11 @@ impl Replica {
         }
         if self.leads && !leads {
             self.tasks.not_stored(now);
+
+            let (term, tick_ns) = self.led;
+            if term > self.lease_is_void_in {
+                self.pace.note_false_alarm(tick_ns, now);
+            }
         }
         if raft.state != StateRole::Leader && !(alone && self.outage.is_some()) {
             let lost = std::mem::take(&mut self.pending).into_values().map(|(_, id)| (id, Err(Error::Lost)));

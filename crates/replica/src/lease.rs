@@ -3,10 +3,13 @@
 //! Invariants: while [`Lease::holds`], no other server leads. A server gives up its lease before it sends any message
 //! that could let another one lead.
 //!
-//! Raft dissertation, section 6.4.1, with three rules of our own: a lease counts from the moment at which the
-//! heartbeats were *sent*; a server that has just started does not vote until every lease that it may have helped to
-//! grant before is over; and a leader that has once begun to hand over has no lease for the rest of its term, since the
-//! other server may start an election at any time.
+//! Raft dissertation, section 6.4.1, with four rules of our own:
+//! - A lease counts from the moment at which the heartbeats were *sent*.
+//! - A follower that answers a heartbeat pledges not to vote for a time that the heartbeat names. So a lease can be much
+//!   shorter than an election timeout.
+//! - A server that has just started does not vote until every lease that it may have helped to grant before is over.
+//! - A leader that has once begun to hand over has no lease for the rest of its term, since the other server may start
+//!   an election at any time.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

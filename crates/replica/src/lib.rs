@@ -38,6 +38,7 @@ pub mod migration;
 mod moment;
 mod notes;
 mod outage;
+mod pace;
 mod peers;
 mod probe;
 mod recovery;
@@ -49,6 +50,7 @@ mod storage;
 #[cfg(test)]
 mod tests;
 mod timing;
+mod vacancy;
 mod view;
 
 use std::collections::BTreeMap;
@@ -246,9 +248,15 @@ pub struct Replica {
     flows: replication::Flows,
     /// A snapshot received from the leader and not yet installed.
     incoming: Option<(SnapshotMeta, Configuration, State)>,
+    pace: pace::Pace,
     next_tick: Moment,
-    /// This server grants no votes until then, because it may have supported a leader's lease before it restarted.
+    /// This server grants no votes until then, because it supports a leader's lease, or may have before it restarted.
     silent_until: Moment,
+    vacancy: Option<vacancy::Vacancy>,
+    /// The term and the tick with which this server last led.
+    led: (u64, i64),
+    /// The server that takes over once the pending proposals are applied, and the last tick to wait for that.
+    successor: Option<(u64, u64)>,
     /// The last contact with a leader. On the leader, the send time of the last heartbeats that a quorum acknowledged.
     heard: Option<Moment>,
     /// Whether this server is the leader and has applied all previously committed entries.
@@ -310,8 +318,12 @@ impl Replica {
             rounds: Rounds::default(),
             flows: replication::Flows::default(),
             incoming: None,
+            pace: pace::Pace::new(settings.timing),
             next_tick: now.after_ns(settings.timing.tick_ns()),
             silent_until: now,
+            vacancy: None,
+            led: (0, 0),
+            successor: None,
             heard: None,
             leads: false,
             known_leader: 0,
@@ -398,7 +410,7 @@ impl Replica {
         let mut message = Message { from: self.me, ..Message::default() };
         message.set_msg_type(MessageType::MsgPropose);
         message.set_entries(entries.into());
-        let leads = self.node.raft.state == StateRole::Leader;
+        let leads = self.node.raft.state == StateRole::Leader && self.successor.is_none();
         if leads && self.node.raft.step(message).is_ok() {
             let last = self.node.raft.raft_log.last_index();
             let (first, term) = (last + 1 - ids.len() as u64, self.node.raft.term);
@@ -419,6 +431,7 @@ impl Replica {
         if self.outage.is_none() {
             self.compare_histories(now)?;
             self.campaign_if_alone(now, &mut turn)?;
+            self.campaign_if_vacant(now, &mut turn)?;
         }
         turn.take_news(&mut self.news);
         if self.outage.is_none() {
@@ -432,7 +445,7 @@ impl Replica {
         }
         self.propose_staged(&mut turn);
         self.drive(now, &mut turn)?;
-        if self.announce_grants() {
+        if self.announce_grants() | self.transfer_if_settled() {
             self.drive(now, &mut turn)?;
         }
         turn.has_met_damage = self.node.store().take_damage();
@@ -454,7 +467,8 @@ impl Replica {
         // A sole voter needs no heartbeats, and followers have no tasks.
         let tick = (!self.is_alone()).then_some(self.next_tick);
         let task = self.tasks.deadline().into_iter().chain(self.restoring.deadline()).filter(|_| self.leads);
-        tick.into_iter().chain(task).chain(self.histories.deadline()).chain(self.flows.deadline()).min()
+        let others = [self.histories.deadline(), self.flows.deadline(), self.vacancy.and_then(|it| it.deadline())];
+        tick.into_iter().chain(task).chain(others.into_iter().flatten()).min()
     }
 
     /// Renews a session. Returns `None` if it does not exist or is being destroyed. No log entry is needed, because
@@ -521,9 +535,9 @@ impl Replica {
             let mut ready = self.node.ready();
             for read in ready.take_read_states() {
                 let round = read.request_ctx.try_into().map_or(0, u64::from_be_bytes);
-                if let Some((sent, asked)) = self.rounds.answered(round) {
-                    turn.confirmed.extend(asked);
-                    self.extend_lease(sent);
+                if let Some(round) = self.rounds.answered(round) {
+                    self.extend_lease(&round, now);
+                    turn.confirmed.extend(round.asked);
                 }
             }
             self.send(ready.take_messages());

@@ -1,4 +1,4 @@
-//! What servers tell each other about their data and their disks.
+//! What servers tell each other about their data, their disks and their pace.
 //!
 //! Compat: older servers refuse longer messages. So these notes travel in fields that raft does not use in that type of
 //! message, where older servers ignore them and send zeros.
@@ -6,6 +6,10 @@
 use raft::eraftpb::Message;
 
 use crate::Room;
+use crate::timing::TICK_MAX_NS;
+
+/// Older releases send this in place of a tick.
+const NO_TICK: u64 = 1;
 
 /// The leader's note in a heartbeat.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -15,6 +19,8 @@ pub struct LeaderNote {
     /// The term of the entry at the heartbeat's commit index; zero if the leader no longer has it.
     pub(crate) acknowledged_term: u64,
     pub(crate) grant: Option<Grant>,
+    /// The lease and the follower's pledge are multiples of it. Older releases name none.
+    pub(crate) tick_ns: Option<i64>,
 }
 
 /// Permits a server that has lost data to copy it.
@@ -28,7 +34,8 @@ pub(crate) struct Grant {
 
 impl LeaderNote {
     pub(crate) fn write(self, heartbeat: &mut Message) {
-        (heartbeat.request_snapshot, heartbeat.index, heartbeat.log_term) = (1, self.committed, self.acknowledged_term);
+        heartbeat.request_snapshot = self.tick_ns.map_or(NO_TICK, i64::unsigned_abs);
+        (heartbeat.index, heartbeat.log_term) = (self.committed, self.acknowledged_term);
         (heartbeat.reject_hint, heartbeat.commit_term) =
             self.grant.map_or((0, 0), |grant| (grant.nonce, grant.barrier));
     }
@@ -41,6 +48,7 @@ impl LeaderNote {
             committed: heartbeat.index,
             acknowledged_term: heartbeat.log_term,
             grant: (grant.nonce != 0).then_some(grant),
+            tick_ns: (heartbeat.request_snapshot != NO_TICK).then(|| tick_of(heartbeat)),
         })
     }
 }
@@ -53,12 +61,15 @@ pub(crate) struct FollowerNote {
     /// It is copying the data, and does not vote yet.
     pub is_copying: bool,
     pub room: Room,
+    /// It asks for at least this tick, because it was deposed while it ran.
+    pub wished_tick_ns: i64,
 }
 
 impl FollowerNote {
     pub(crate) fn write(self, response: &mut Message) {
         response.reject_hint = self.request.unwrap_or(0);
         (response.index, response.log_term) = (self.is_copying.into(), self.room as u64);
+        response.request_snapshot = self.wished_tick_ns.unsigned_abs();
     }
 
     pub(crate) fn read(response: &Message) -> Self {
@@ -68,8 +79,12 @@ impl FollowerNote {
             _ => Room::Exhausted,
         };
         let request = (response.reject_hint != 0).then_some(response.reject_hint);
-        FollowerNote { request, is_copying: response.index != 0, room }
+        FollowerNote { request, is_copying: response.index != 0, room, wished_tick_ns: tick_of(response) }
     }
+}
+
+fn tick_of(message: &Message) -> i64 {
+    i64::try_from(message.request_snapshot).map_or(TICK_MAX_NS, |tick_ns| tick_ns.min(TICK_MAX_NS))
 }
 
 /// Marks a request for a vote: the candidate knows that no other server has committed entries that it lacks.

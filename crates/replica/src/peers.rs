@@ -2,10 +2,10 @@
 //!
 //! Invariants:
 //! - A message of a peer cannot make raft panic: its type, terms and indexes are checked before raft sees it.
-//! - A server that has just started, or has started raft again, does not vote for as long as a lease could last.
+//! - A server does not vote while a lease that it has granted could last, also after it has started raft again.
 
 use raft::eraftpb::{Message, MessageType};
-use raft::{INVALID_ID, ProgressState, SnapshotStatus, StateRole};
+use raft::{CAMPAIGN_TRANSFER, INVALID_ID, ProgressState, SnapshotStatus, StateRole};
 use state::State;
 
 use crate::configuration::{Configuration, Peer};
@@ -13,6 +13,7 @@ use crate::leader::Offer;
 use crate::message::{RaftMessage, offer_level, offered_level};
 use crate::notes::{FollowerNote, LeaderNote, vouch};
 use crate::repair::Loss;
+use crate::timing::PLEDGE_TICKS;
 use crate::{Error, Moment, Replica, SnapshotMeta};
 
 /// After this many heartbeats without a response, a server may have been restarted with another version.
@@ -110,7 +111,10 @@ impl Replica {
         let RaftMessage { mut message, configuration, .. } = parcel;
         let (kind, last) = (message.get_msg_type(), self.node.raft.raft_log.last_index());
         match kind {
+            // The leader has given up its lease.
+            M::MsgRequestVote if message.context == CAMPAIGN_TRANSFER => {}
             M::MsgRequestVote | M::MsgRequestPreVote if now < self.silent_until => return,
+            M::MsgRequestVote | M::MsgRequestPreVote => self.open_to_candidate(&message, now),
             // Raft would panic if an older leader told it to commit entries that it has lost.
             M::MsgHeartbeat => message.commit = message.commit.min(last),
             M::MsgSnapshot => {
@@ -127,6 +131,10 @@ impl Replica {
         }
         if matches!(kind, M::MsgAppend | M::MsgHeartbeat | M::MsgSnapshot) && message.term >= self.node.raft.term {
             self.heard = Some(now);
+            self.vacancy = None;
+            if kind == M::MsgHeartbeat {
+                self.pledge(&message, now);
+            }
             match (kind, LeaderNote::read(&message)) {
                 (M::MsgAppend, _) => self.catch_up.note_committed(message.commit),
                 (M::MsgHeartbeat, Some(note)) => self.catch_up.note_committed(note.committed),
@@ -139,6 +147,18 @@ impl Replica {
         // Errors only occur for peers that have been removed.
         let _ = self.node.step(message);
         self.settle();
+    }
+
+    /// The response to this heartbeat gives the leader a lease.
+    fn pledge(&mut self, heartbeat: &Message, now: Moment) {
+        let pledge_ns = match LeaderNote::read(heartbeat).and_then(|note| note.tick_ns) {
+            Some(tick_ns) => {
+                self.pace.follow(tick_ns, heartbeat.term, now);
+                PLEDGE_TICKS * tick_ns
+            }
+            None => self.settings.timing.older_pledge_ns(),
+        };
+        self.silent_until = self.silent_until.max(now.after_ns(pledge_ns));
     }
 
     /// Records what a follower's response says about it. Returns whether raft may see it.
@@ -154,6 +174,7 @@ impl Replica {
             } else {
                 self.forget_earlier_followers();
                 self.rooms.insert(from, note.room);
+                self.pace.note_wish(note.wished_tick_ns, now);
                 if !self.note_repair(from, note) {
                     self.answered.remove(&from);
                     return false;
@@ -233,10 +254,12 @@ impl Replica {
                 let (committed, acknowledged_term) = (log.committed, log.term(message.commit).unwrap_or(0));
                 // A heartbeat may be sent after the term in which it was made.
                 let grant = self.grant_for(message.to).filter(|_| message.term == self.followers_term);
-                LeaderNote { committed, acknowledged_term, grant }.write(message);
+                LeaderNote { committed, acknowledged_term, grant, tick_ns: Some(self.pace.tick_ns()) }.write(message);
             }
             MessageType::MsgHeartbeatResponse => {
-                FollowerNote { request: None, is_copying: self.repair.is_some(), room: self.room }.write(message);
+                let wished_tick_ns = self.heard.map_or(0, |heard| self.pace.wish_ns(heard));
+                FollowerNote { request: None, is_copying: self.repair.is_some(), room: self.room, wished_tick_ns }
+                    .write(message);
             }
             MessageType::MsgRequestPreVote | MessageType::MsgRequestVote if self.may_vouch() => vouch(message),
             _ => {}

@@ -30,7 +30,7 @@ fn config(dir: &Path) -> Config {
         trailing_logs: 10_240,
         state_quota: None,
         limits: Limits::default(),
-        raft_multiplier: 1,
+        timing: server::Timing::of_multiplier(1),
         acls: None,
         key_list_policy: false,
         bootstrap: true,

@@ -54,7 +54,7 @@ impl Running {
             trailing_logs: 10,
             state_quota: None,
             limits: Limits::default(),
-            raft_multiplier: 1,
+            timing: replica::Timing::of_multiplier(1),
             acls: None,
             key_list_policy: false,
             bootstrap: false,

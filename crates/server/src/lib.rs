@@ -56,9 +56,10 @@ use futures_util::future::BoxFuture;
 use net::meter::{millis, record_ms};
 use net::rpc::Dialer;
 use parking_lot::Mutex;
+pub use replica::Timing;
 use replica::founding::{BootstrapRequest, BootstrapStatus};
 use replica::leader::{Member, Report};
-use replica::{Change, Configuration, Lease, LogStore, MemoryLog, Moment, RaftMessage, Replica, Timing, codec};
+use replica::{Change, Configuration, Lease, LogStore, MemoryLog, Moment, RaftMessage, Replica, codec};
 use state::kv::Key;
 use state::kv::history::Stamp;
 use state::session::Session;
@@ -122,8 +123,8 @@ pub struct Config {
     /// The size of the state at which writes that add data are refused.
     pub state_quota: Option<u64>,
     pub limits: Limits,
-    /// Scales the raft timeouts (`performance.raft_multiplier`).
-    pub raft_multiplier: u32,
+    /// The raft timeouts (`performance.raft_multiplier`).
+    pub timing: Timing,
     /// The policy that applies if no rule matches; `None` if ACLs are disabled.
     pub acls: Option<DefaultPolicy>,
     /// Whether listing keys needs `key:list` (`acl.enable_key_list_policy`).
@@ -140,7 +141,7 @@ pub struct Config {
 
 impl Config {
     fn election_timeout(&self) -> Duration {
-        Duration::from_nanos(Timing::of_multiplier(self.raft_multiplier).election_ns().unsigned_abs())
+        Duration::from_nanos(self.timing.election_ns().unsigned_abs())
     }
 }
 
@@ -313,6 +314,10 @@ pub(crate) enum Request {
     Unreachable {
         number: u64,
     },
+    /// A peer has closed its connection, and takes no new one.
+    Gone {
+        number: u64,
+    },
     /// The result of sending a snapshot.
     SnapshotSent {
         number: u64,
@@ -402,7 +407,7 @@ fn replica_settings(config: &Config, founding: Option<Configuration>) -> replica
     replica::Settings {
         id: config.node_id.clone(),
         limits: config.limits,
-        timing: Timing::of_multiplier(config.raft_multiplier),
+        timing: config.timing,
         seed: rand::random(),
         founding,
         asks_first: config.joins_others,
@@ -463,6 +468,7 @@ impl Server {
             limits: config.limits,
             links: links.clone(),
             snapshots: Arc::default(),
+            dialer: config.dialer.clone(),
         };
         let change_times = change_times::ChangeTimes::default();
         if replica_thread::is_readable(&replica) {

@@ -164,6 +164,11 @@ impl ReplicaLoop {
                     replica.unreachable(number);
                 }
             }
+            Request::Gone { number } => {
+                if let Some(replica) = &mut self.replica {
+                    replica.peer_is_gone(number, at);
+                }
+            }
             Request::SnapshotSent { number, arrived } => {
                 if let Some(replica) = &mut self.replica {
                     replica.snapshot_sent(number, arrived);

@@ -30,7 +30,7 @@ pub(crate) fn config(data_dir: Option<&std::path::Path>) -> Config {
         trailing_logs: 10,
         state_quota: None,
         limits: state::Limits::default(),
-        raft_multiplier: 1,
+        timing: replica::Timing::of_multiplier(1),
         acls: None,
         key_list_policy: false,
         bootstrap: true,

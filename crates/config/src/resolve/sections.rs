@@ -14,6 +14,8 @@ use crate::runtime::{
 use acl::Secret;
 use go::Cidr;
 
+/// It is not among the other defaults, because only a written value fixes the timeouts.
+const DEFAULT_RAFT_MULTIPLIER: i64 = 5;
 /// Largest `performance.raft_multiplier`.
 const MAX_RAFT_MULTIPLIER: i64 = 10;
 
@@ -312,7 +314,8 @@ impl Reader<'_> {
     }
 
     pub(super) fn performance(&mut self) -> Result<Performance, Error> {
-        let raft_multiplier = self.integer("performance.raft_multiplier");
+        let written = self.merged.integer("performance.raft_multiplier");
+        let raft_multiplier = written.unwrap_or(DEFAULT_RAFT_MULTIPLIER);
         if !(1..=MAX_RAFT_MULTIPLIER).contains(&raft_multiplier) {
             return Err(Error::new(format!(
                 "performance.raft_multiplier cannot be {raft_multiplier}. Must be between 1 and {MAX_RAFT_MULTIPLIER}"
@@ -321,6 +324,7 @@ impl Reader<'_> {
         Ok(Performance {
             leave_drain_time: self.duration("performance.leave_drain_time"),
             raft_multiplier,
+            adapts_raft_timeouts: written.is_none(),
             rpc_hold_timeout: self.duration("performance.rpc_hold_timeout"),
         })
     }

@@ -254,7 +254,7 @@ pub(super) static PERFORMANCE: Schema = Schema {
     keys: &[
         text("leave_drain_time").about("how long a server that has left goes on serving client agents"),
         integer("raft_multiplier")
-            .about("scales the timeouts of Raft, from 1 to 10; with 1, a lost leader is replaced soonest"),
+            .about("fixes the timeouts of Raft, from 1 to 10; without it, they adapt between 1 and 5"),
         text("rpc_hold_timeout").about("how long a request waits for an election"),
         text("grpc_keepalive_interval").about("how often an idle gRPC connection is pinged"),
         text("grpc_keepalive_timeout").about("how long to wait for the answer to that ping"),

@@ -79,7 +79,7 @@ fn heartbeat_that_contradicts_a_committed_entry_discards_nothing() {
     let (mut pool, followers) = settled(&["a", "b", "c"]);
     let mut message = Message { to: followers[0], from: followers[1], term: 9, commit: 1, ..Message::default() };
     message.set_msg_type(MessageType::MsgHeartbeat);
-    LeaderNote { committed: 1, acknowledged_term: 8, grant: None }.write(&mut message);
+    LeaderNote { committed: 1, acknowledged_term: 8, grant: None, tick_ns: None }.write(&mut message);
 
     let follower = pool.replicas.get_mut(&followers[0]).unwrap();
     let before = follower.stats();

@@ -76,10 +76,10 @@ impl Line {
         }
     }
 
-    /// Waits for a message. No heartbeat tests the connection for entries, so it is dropped here if the peer closes it.
-    /// Otherwise the first append after a restart of the peer would be lost.
+    /// Waits for a message, and drops the connection if the peer closes it. Otherwise the first append or vote after a
+    /// restart of the peer would be lost.
     async fn next(&self, parcels: &mut Receiver<RaftMessage>, stream: &mut Option<BoxedStream>) -> Option<RaftMessage> {
-        if let Some(open) = stream.as_mut().filter(|_| self.kind == Channel::Entries) {
+        if let Some(open) = stream.as_mut() {
             tokio::select! {
                 biased;
                 _ = open.read_u8() => {}

@@ -93,6 +93,10 @@ impl Links {
         }
     }
 
+    pub(super) fn last_leader_is(&self, id: &str) -> bool {
+        self.0.lock().heartbeat.as_ref().is_some_and(|(.., heartbeat)| heartbeat.leader.id == id)
+    }
+
     /// The last heartbeat of a leader, unless it is older than an election timeout.
     pub(crate) fn heartbeat(&self, election: Duration) -> Option<Heartbeat> {
         let known = &mut self.0.lock().heartbeat;

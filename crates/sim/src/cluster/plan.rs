@@ -1,5 +1,7 @@
 //! The parameters of a run: the numbers of servers and clients, the fault rates, and the planted bug.
 
+use replica::Timing;
+
 use crate::cluster::disk::SilentFault;
 
 /// 1 Gbit/s and 2 Mbit/s.
@@ -242,6 +244,7 @@ pub struct Plan {
     pub down_ms: u64,
     /// The bandwidth of each link, in each direction.
     pub bytes_per_ms: u64,
+    pub timing: Timing,
     pub planted: Planted,
     /// Whether clients also use the history and TTLs of keys.
     pub keeps_keys: bool,
@@ -270,6 +273,7 @@ impl Plan {
             rates,
             down_ms,
             bytes_per_ms: if seed % 7 == 4 { SLOW_BYTES_PER_MS } else { FAST_BYTES_PER_MS },
+            timing: Timing::of_multiplier(if seed % 3 == 2 { 2 } else { 1 }).adaptive(),
             planted: Planted::Nothing,
             keeps_keys: seed.is_multiple_of(2),
         }
@@ -309,6 +313,7 @@ impl Plan {
             seconds: 15,
             down_ms: 3000,
             bytes_per_ms: FAST_BYTES_PER_MS,
+            timing: Timing::of_multiplier(1),
             keeps_keys: false,
             ..Plan::of_seed(seed)
         }

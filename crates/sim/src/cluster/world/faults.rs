@@ -44,6 +44,12 @@ impl World {
             self.blocked.extend([(leader, between), (between, leader)]);
             self.heals_at = now + SECOND;
         }
+        // In half of the runs, a firewall makes the partitions. Servers then take a leader that runs for gone.
+        if !self.plan.seed.is_multiple_of(2) && now.is_multiple_of(100 * MILLISECOND) {
+            for (from, to) in self.blocked.clone() {
+                self.refuse_connection(from, to);
+            }
+        }
         if !self.blocked.is_empty() && now >= self.heals_at {
             self.blocked.clear();
             self.trap = None;

@@ -7,7 +7,7 @@ use raft::eraftpb::MessageType;
 use rand::Rng;
 use replica::{
     Configuration, Error, Lease, LogStore, Moment, NoProbe, Outbox, Outgoing, ProposalId, RaftMessage, Replica,
-    Settings, SnapshotMeta, Timing, codec, message, number_of,
+    Settings, SnapshotMeta, codec, message, number_of,
 };
 use state::kv::history::Stamp;
 use state::{Level, State, Topic, Touched};
@@ -48,7 +48,7 @@ impl World {
         let settings = Settings {
             id: server.id.clone(),
             limits: LIMITS,
-            timing: Timing::of_multiplier(1),
+            timing: self.plan.timing,
             seed,
             founding: Some(founding).filter(|_| !server.is_replaced),
             asks_first: false,
@@ -94,6 +94,15 @@ impl World {
             self.lost(ticket);
         }
         self.note(Counter::Crashes, [at as u64, 0]);
+        (0..self.servers.len()).for_each(|other| self.refuse_connection(other, at));
+    }
+
+    pub(super) fn refuse_connection(&mut self, from: usize, to: usize) {
+        let gone = number_of(&self.servers[to].id);
+        let now = self.local(from);
+        if let Some(replica) = &mut self.servers[from].replica {
+            replica.peer_is_gone(gone, now);
+        }
     }
 
     pub(super) fn run_server(&mut self, at: usize) {

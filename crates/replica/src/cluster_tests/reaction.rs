@@ -1,0 +1,163 @@
+//! How soon a lost leader is replaced, and that nothing less causes an election.
+
+use super::{MILLISECOND, Pool, reign, set};
+use crate::{ProposalId, Timing, number_of};
+
+/// Three servers with the default settings, and their leader.
+fn adaptive() -> (Pool, u64) {
+    let mut pool = Pool::timed(&["a", "b", "c"], Timing::of_multiplier(5).adaptive());
+    pool.pass(10_000);
+    let leader = reign(&mut pool).0;
+    (pool, leader)
+}
+
+impl Pool {
+    fn followers(&self, leader: u64) -> Vec<u64> {
+        self.replicas.keys().copied().filter(|number| *number != leader).collect()
+    }
+
+    fn hint(&mut self, followers: &[u64], leader: u64) {
+        for number in followers {
+            self.replicas.get_mut(number).unwrap().peer_is_gone(leader, self.now);
+        }
+    }
+
+    /// The milliseconds until another server leads. The old one must have no lease by then.
+    fn succession(&mut self, old: u64) -> i64 {
+        let began = self.now;
+        for _ in 0..2000 {
+            self.pass(5);
+            if self.leaders().iter().any(|leader| *leader != old) {
+                assert!(!self.replicas[&old].lease().holds(self.now));
+                return self.now.since_ns(began) / MILLISECOND;
+            }
+        }
+        panic!("no other server leads");
+    }
+
+    fn pause(&mut self, number: u64, milliseconds: i64) {
+        let paused = self.replicas.remove(&number).unwrap();
+        self.pass(milliseconds);
+        self.replicas.insert(number, paused);
+    }
+
+    fn tick_ms(&mut self) -> i64 {
+        self.leader().pace.tick_ns() / MILLISECOND
+    }
+}
+
+#[test]
+fn a_majority_that_has_lost_the_leader_votes_when_the_lease_has_ended() {
+    for phase in (0..150).step_by(15) {
+        let (mut pool, old) = adaptive();
+        pool.pass(phase);
+        // The old leader runs behind a firewall.
+        pool.cut.insert(old);
+        pool.hint(&pool.followers(old), old);
+
+        let took = pool.succession(old);
+        assert!(took < 450, "{took}");
+    }
+}
+
+#[test]
+fn a_silent_leader_is_replaced_after_about_a_second() {
+    let (mut pool, old) = adaptive();
+    pool.cut.insert(old);
+
+    let took = pool.succession(old);
+    assert!((500..1200).contains(&took), "{took}");
+}
+
+#[test]
+fn a_written_multiplier_keeps_its_election_timeout() {
+    let mut pool = Pool::timed(&["a", "b", "c"], Timing::of_multiplier(5));
+    pool.pass(10_000);
+    let old = reign(&mut pool).0;
+    pool.cut.insert(old);
+
+    let took = pool.succession(old);
+    assert!(took > 2600, "{took}");
+}
+
+#[test]
+fn false_hints_and_the_hint_of_one_follower_cause_no_election() {
+    let (mut pool, leader) = adaptive();
+    let before = reign(&mut pool);
+    let followers = pool.followers(leader);
+    for _ in 0..100 {
+        pool.hint(&followers, leader);
+        pool.pass(35);
+    }
+
+    pool.deaf.insert(followers[0]);
+    pool.hint(&followers[..1], leader);
+    pool.pass(2000);
+    pool.pause(leader, 400);
+    pool.pass(2000);
+    assert_eq!(reign(&mut pool), before);
+}
+
+#[test]
+fn a_leader_that_names_no_tick_keeps_its_long_lease() {
+    let mut pool = Pool::timed(&["a", "b", "c"], Timing::of_multiplier(5).adaptive());
+    pool.is_older = true;
+    pool.pass(10_000);
+    let old = reign(&mut pool).0;
+    pool.cut.insert(old);
+    pool.hint(&pool.followers(old), old);
+
+    let took = pool.succession(old);
+    assert!(took > 2700, "{took}");
+}
+
+#[test]
+fn pauses_lengthen_the_timeouts_for_some_minutes() {
+    let (mut pool, leader) = adaptive();
+    let before = reign(&mut pool);
+    assert_eq!(pool.tick_ms(), 75);
+
+    for pause in [400, 400, 1000, 2000] {
+        pool.pause(leader, pause);
+        pool.pass(3000);
+    }
+    assert_eq!((reign(&mut pool), pool.tick_ms()), (before, 375));
+
+    pool.pass(200_000);
+    assert_eq!((reign(&mut pool), pool.tick_ms()), (before, 75));
+}
+
+#[test]
+fn a_false_alarm_doubles_the_timeouts_and_a_hand_over_does_not() {
+    let (mut pool, _) = adaptive();
+    let heir = pool.leader().heir().unwrap().id.clone();
+    pool.leader().hand_over(&heir).unwrap();
+    pool.pass(2000);
+    assert_eq!((pool.leaders(), pool.tick_ms()), (vec![number_of(&heir)], 75));
+
+    pool.cut.insert(number_of(&heir));
+    pool.pass(3000);
+    pool.cut.clear();
+    pool.pass(100_000);
+    assert_eq!(pool.tick_ms(), 150);
+}
+
+#[test]
+fn a_hand_over_completes_the_pending_writes_first() {
+    let mut pool = Pool::new(&["a", "b", "c", "d", "e"]);
+    pool.pass(3000);
+    let old = reign(&mut pool).0;
+    let heir = pool.leader().heir().unwrap().id.clone();
+
+    // Only the heir gets the entry at first, which is no majority.
+    pool.deaf.extend(pool.followers(old).into_iter().filter(|number| *number != number_of(&heir)));
+    pool.leader().propose(ProposalId(1), set("pending")).unwrap();
+    pool.pass(5);
+    pool.leader().hand_over(&heir).unwrap();
+    pool.leader().propose(ProposalId(2), set("refused")).unwrap();
+    pool.pass(50);
+    pool.deaf.clear();
+
+    pool.pass(1000);
+    assert_eq!((pool.leaders(), pool.answers(old)), (vec![number_of(&heir)], vec![(2, false), (1, true)]));
+}
