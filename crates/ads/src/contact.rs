@@ -63,7 +63,7 @@ async fn probe(cluster: &Cluster, servers: &Servers, moves: &watch::Sender<()>) 
         let Ok(Ok(leader)) = timeout(INTERVAL, cluster.leader_address()).await else { continue };
         if leader.is_empty() {
             // This moves all running reads, if there is a better server.
-            servers.note_election();
+            servers.doubt_leader();
         } else if asked != watched_at {
             // A query that stayed at the former server would wait where no probe looks.
             moves.send_replace(());

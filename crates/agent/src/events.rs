@@ -79,9 +79,10 @@ impl Agent {
         match consul::classify_event(&told.name) {
             ConsulEvent::User(_) => {}
             ConsulEvent::NewLeader => {
-                tracing::info!(target: "agent", payload = %String::from_utf8_lossy(&told.payload), "New leader elected");
+                let payload = String::from_utf8_lossy(&told.payload);
+                tracing::info!(target: "agent", %payload, "New leader elected");
                 if let Some(servers) = self.cluster().servers() {
-                    servers.note_election();
+                    servers.note_election(&payload);
                 }
                 return;
             }

@@ -27,6 +27,10 @@ use crate::server_versions::runs_consul;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Compat: how long a leaving server waits to be removed from the raft configuration.
 const REMOVAL_MAX: Duration = Duration::from_secs(5);
+/// How long a stopping server waits for another leader, and then for the writes that it has accepted.
+const STEP_MAX: Duration = Duration::from_secs(2);
+/// It then still sends the last responses, and turns busy agents away.
+const LINGER: Duration = Duration::from_millis(200);
 /// The interval between bootstrap attempts, with 50% jitter.
 const BOOTSTRAP_INTERVAL: Duration = Duration::from_millis(500);
 /// A server whose Raft has a leader waits this long for gossip to find the others. It then joins them at this interval.
@@ -175,6 +179,19 @@ impl Agent {
         if is_one_of_several && let Err(error) = server.transfer_leadership(None).await {
             tracing::warn!(target: "agent.server", %error, "leadership could not be handed over");
         }
+    }
+
+    /// Call it before a server stops. It hands over if it leads, and moves the writes of other agents to other servers.
+    pub async fn step_aside(&self) {
+        let Some(server) = self.cluster().server() else { return };
+        if server.position().borrow().configuration.peers.len() < 2 {
+            return;
+        }
+
+        // Raft may wait for a hung disk, or for servers that are stopping too.
+        let _ = tokio::time::timeout(STEP_MAX, self.leave_servers()).await;
+        let _ = tokio::time::timeout(STEP_MAX, server.finish_writes()).await;
+        tokio::time::sleep(LINGER).await;
     }
 
     /// After leaving the pool, waits until this server is removed from the raft configuration. Its vote may be needed

@@ -334,6 +334,7 @@ impl Running {
             let drain_time = self.runtime.lock().performance.leave_drain_time;
             agent.drain(drain_time.to_std()).await;
         }
+        agent.step_aside().await;
         if let Some(left) = left {
             let _ = left.send(Ok(()));
         }

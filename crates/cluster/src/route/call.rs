@@ -13,11 +13,12 @@ use std::time::Duration;
 
 use acl::Authorizer;
 use futures_util::FutureExt as _;
-use futures_util::future::{Either, OptionFuture};
+use futures_util::future::{BoxFuture, Either, OptionFuture};
 use metrics::counter;
+use net::rpc::Sent;
 use server::ReadMode;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::handle::{Caller, Role};
 use super::router::{Patience, Plan, Router, Step, Target, View, blames_server};
@@ -126,14 +127,16 @@ impl Route {
                 },
                 (Step::Try(Target::Here), _) => unreachable!("only the view of a server has a local target"),
                 (Step::Try(Target::There(address)), _) => {
-                    let (client, vetting) = path.client(self, address);
+                    let (mut client, vetting) = path.client(self, address);
+                    let sent = (!request.spec.is_repeatable).then(|| client.pool.track_sending());
                     let remote = Remote { client, address, may: Arc::clone(&may) };
                     // Boxed, so that a parked query holds the attempt once, and only if it is remote.
                     let attempt = Box::pin(attempt(Attempt::There(Box::new(remote))));
-                    (Target::There(address), Box::pin(path.send(&router, address, self, vetting, attempt)).await)
+                    let sending = path.send(&router, address, self, vetting, sent, attempt);
+                    (Target::There(address), Box::pin(sending).await)
                 }
                 (Step::Wait(pause), _) => {
-                    Box::pin(sleep(pause)).await;
+                    Box::pin(path.wait(pause)).await;
                     continue;
                 }
                 (Step::Fail(error), _) => {
@@ -217,6 +220,13 @@ impl Path<'_> {
         (client, vetting)
     }
 
+    /// A server goes on as soon as it learns of a leader.
+    async fn wait(&self, pause: Duration) {
+        let Path::Server(server) = self else { return sleep(pause).await };
+        let before = server.view();
+        let _ = timeout(pause, until(server.position(), || server.view() != before)).await;
+    }
+
     /// Runs an attempt at another server, and reports a failure to that server's list.
     async fn send<T>(
         &self,
@@ -224,6 +234,7 @@ impl Path<'_> {
         address: SocketAddr,
         route: &Route,
         vetting: Option<Vetting>,
+        sent: Option<Sent>,
         attempt: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
         if let Path::Datacenter(datacenter) = self {
@@ -240,18 +251,38 @@ impl Path<'_> {
         let watched = own.filter(|_| route.is_urgent);
         let silence = watched.map(|servers| servers.until_silent(&route.client, address).boxed());
 
+        let deposed = self.deposed(router, address, route);
+
         let result = tokio::select! {
             biased;
-            result = vetted => result,
-            () = self.lost(router, address, route.is_quiet) => Err(Error::abandoned()),
-            Some(()) = OptionFuture::from(silence) => Err(Error::abandoned()),
+            result = vetted => Some(result),
+            () = self.lost(router, address, route.is_quiet) => None,
+            Some(()) = OptionFuture::from(silence) => None,
+            Some(()) = OptionFuture::from(deposed) => None,
         };
+        let result = result.unwrap_or_else(|| match sent {
+            Some(sent) if !sent.may_have_happened() => Err(Error::Unreachable(format!("{address} does not answer"))),
+            _ => Err(Error::abandoned()),
+        });
         match (self, result.as_ref().err().filter(|error| blames_server(error))) {
             (Path::Client(servers), Some(_)) => servers.failed(address),
             (Path::Datacenter(datacenter), Some(error)) => datacenter.failed(address, error),
             _ => {}
         }
         result
+    }
+
+    /// Ends when this server is silent, and another one has become the leader. `None` if [`Path::lost`] is enough.
+    fn deposed<'a>(&'a self, router: &'a Router, address: SocketAddr, route: &'a Route) -> Option<BoxFuture<'a, ()>> {
+        let Plan { blocks, is_repeatable, .. } = router.plan();
+        match self {
+            Path::Client(servers) if blocks.is_zero() => Some(servers.until_deposed(&route.client, address).boxed()),
+            Path::Server(server) if !is_repeatable && !server.relays() => {
+                let replaced = until(server.position(), move || router.is_lost(server.view(), address));
+                Some(server.parts.pings.until_silent(&route.client, address, replaced).boxed())
+            }
+            _ => None,
+        }
     }
 
     /// Returns when the attempt at this server is to be abandoned.

@@ -12,12 +12,14 @@ use futures_util::{FutureExt as _, TryFutureExt as _};
 use server::{CacheableResult, QueryResult, ReadOptions, Registration, Server, Side};
 use state::Topic;
 use state::{Command, Outcome, ReadSet, State};
+use tokio_util::task::TaskTracker;
+use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::endpoint::Endpoint;
 use super::federation::{Federation, FederationSettings, Resolver};
 use super::relay;
 use super::router::{Leader, View};
-use super::servers::{Expected, Vetter};
+use super::servers::{Expected, Pings, Vetter};
 use crate::rpc::audit::{self, Object};
 use crate::rpc::limits::{RequestLimiter, RequestLimits};
 use crate::rpc::{self, AnyRpcQuery, RpcClient, RpcQuery};
@@ -37,6 +39,9 @@ pub(super) struct Parts {
     /// For calls to the other servers of this datacenter.
     pub client: RpcClient,
     pub vetter: Vetter,
+    pub pings: Pings,
+    /// The calls of other agents that they could not repeat. It is closed when the server stops.
+    writes: TaskTracker,
     /// Whether this server has left the cluster and is about to stop.
     has_left: AtomicBool,
     pub times_all_calls: AtomicBool,
@@ -65,6 +70,8 @@ impl LocalServer {
     ) -> Self {
         let parts = Parts {
             vetter: Vetter::default(),
+            pings: Pings::default(),
+            writes: TaskTracker::new(),
             has_left: AtomicBool::new(false),
             times_all_calls: AtomicBool::new(false),
             request_limiter: RequestLimiter::default(),
@@ -99,6 +106,18 @@ impl LocalServer {
     /// them at another server.
     pub fn mark_left(&self) {
         self.parts.has_left.store(true, Ordering::Relaxed);
+    }
+
+    /// Keep the result until the call is answered. With the error, its agent sends it to another server.
+    pub(crate) fn accept_write(&self) -> Result<TaskTrackerToken, Error> {
+        let running = self.parts.writes.token();
+        if self.parts.writes.is_closed() { Err(Error::NoLeader) } else { Ok(running) }
+    }
+
+    /// Refuses further writes of other agents, and waits for those that run.
+    pub async fn finish_writes(&self) {
+        self.parts.writes.close();
+        self.parts.writes.wait().await;
     }
 
     /// The servers that this one may forward to.

@@ -22,7 +22,7 @@ const BACKOFF: Backoff = Backoff::millis(20, 500);
 /// A server that closed its connection may need this fraction of `rpc_hold_timeout` to restart. Compat: the longest
 /// first pause of Consul.
 const RESTART_PART: u32 = 16;
-/// A write is not abandoned sooner. This covers the timeout for connecting, so a write that was never sent moves to
+/// A write is not abandoned sooner, unless its server is a silent former leader. This covers the timeout for connecting, so a write that was never sent moves to
 /// another server instead of failing. And a leader that hands over has time to answer.
 const WRITE_WAIT_MIN: Duration = Duration::from_secs(11);
 
@@ -49,7 +49,7 @@ pub enum Patience {
 }
 
 /// What this agent knows about the servers that could answer.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum View<'a> {
     /// This agent is one of them. It `leads` once it has caught up after its election.
     Server { leads: bool, leader: Leader, has_left: bool },
@@ -159,6 +159,10 @@ impl Router {
     /// A blocking query stays on a follower, which moves it as soon as another server leads.
     pub(crate) fn prefers_leader(&self) -> bool {
         self.plan.needs_leader && self.plan.blocks.is_zero()
+    }
+
+    pub(crate) fn plan(&self) -> Plan {
+        self.plan
     }
 
     /// Records a failed attempt.

@@ -79,6 +79,7 @@ impl Dispatcher {
             options.datacenter = msgpack::from_slice::<FederationStateGet>(&args).unwrap_or_default().target_datacenter;
         }
         let spec = method.as_ref().map_or(&UNKNOWN_METHOD, |method| method.spec);
+        let _running = (!spec.is_repeatable).then(|| self.features.server.accept_write()).transpose()?;
         let (route, may) = self.features.server.on_arrival(spec, &options.datacenter, &options.token);
         let is_relayed = route.relay_for(spec).is_some();
         if !is_relayed && let Err(error) = &method {

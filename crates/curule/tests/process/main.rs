@@ -106,6 +106,7 @@ mod pool;
 mod process_one;
 mod programs;
 mod rate_limits;
+mod reaction;
 mod read_history;
 mod read_replicas;
 mod reference;

@@ -17,6 +17,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -136,6 +137,18 @@ impl std::error::Error for CallError {}
 pub struct Pool {
     shared: Arc<Shared>,
     needs_vetting: bool,
+    sent: Option<Sent>,
+}
+
+/// See [`Pool::track_sending`].
+#[derive(Clone, Default)]
+pub struct Sent(Arc<AtomicBool>);
+
+impl Sent {
+    #[must_use]
+    pub fn may_have_happened(&self) -> bool {
+        self.0.load(Ordering::Acquire)
+    }
 }
 
 struct Shared {
@@ -159,6 +172,7 @@ impl Pool {
         let over = CancellationToken::new();
         Pool {
             needs_vetting: false,
+            sent: None,
             shared: Arc::new(Shared {
                 limits,
                 dialer,
@@ -201,6 +215,17 @@ impl Pool {
     /// Calls through this handle are not sent if the vetted sessions have ended.
     pub fn require_vetting(&mut self) {
         self.needs_vetting = true;
+    }
+
+    /// Tells whether this handle or a later clone has sent anything. A call that is dropped before can be repeated.
+    pub fn track_sending(&mut self) -> Sent {
+        self.sent.insert(Sent::default()).clone()
+    }
+
+    fn note_sending(&self) {
+        if let Some(Sent(sent)) = &self.sent {
+            sent.store(true, Ordering::Release);
+        }
     }
 
     #[must_use]
@@ -269,6 +294,7 @@ impl Pool {
             },
         };
         let conversation = lease.conversation.insert(conversation);
+        self.note_sending();
         timeout_at(deadline, conversation.ask(method, args)).await.map_err(|_| busy())??;
         Ok(lease)
     }
@@ -277,6 +303,7 @@ impl Pool {
     /// sees the end of the archive and can still respond.
     pub async fn snapshot(&self, address: SocketAddr, first_message: Vec<u8>) -> io::Result<BoxedStream> {
         let mut stream = self.shared.dial(address, FirstByte::Snapshot).await?;
+        self.note_sending();
         stream.write_all(&first_message).await?;
         stream.flush().await?;
         Ok(stream)
@@ -294,11 +321,13 @@ impl Pool {
 
     /// Opens a gRPC connection.
     pub async fn grpc(&self, address: SocketAddr) -> io::Result<BoxedStream> {
+        self.note_sending();
         self.shared.dial(address, FirstByte::Grpc).await
     }
 
     /// The gRPC connection that all calls to this address share.
     pub async fn channel(&self, address: SocketAddr) -> io::Result<Channel> {
+        self.note_sending();
         let known = self.shared.address(address);
         let mut channel = known.channel.lock().await;
         match channel.as_ref().filter(|channel| !channel.is_closed()) {

@@ -3,6 +3,7 @@
 //! A client agent has one such list. A server has one for each other datacenter (`datacenters.rs`).
 
 mod datacenters;
+mod deposed;
 mod leader;
 mod order;
 mod silence;
@@ -18,6 +19,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 pub(crate) use self::datacenters::Datacenter;
 pub use self::datacenters::Datacenters;
+use self::deposed::Election;
+pub(crate) use self::deposed::Pings;
 use self::leader::Demand;
 use self::order::Order;
 pub(crate) use self::strays::{Expected, PeersQuestion, Vetter, Vetting};
@@ -44,6 +47,8 @@ struct List {
     demand: Demand,
     /// Held during a round of pings, so that slow calls share it.
     silence: tokio::sync::Mutex<silence::Rounds>,
+    election: watch::Sender<Option<Election>>,
+    pings: Pings,
     vetter: Vetter,
     /// The side that gossip shows for these servers.
     side: parking_lot::Mutex<Option<u64>>,
@@ -56,6 +61,8 @@ impl Default for Servers {
             doubt: Notify::new(),
             demand: Demand::default(),
             silence: tokio::sync::Mutex::default(),
+            election: watch::Sender::new(None),
+            pings: Pings::default(),
             vetter: Vetter::default(),
             side: parking_lot::Mutex::default(),
         }))
@@ -94,8 +101,8 @@ impl Servers {
         self.reorder(|order| order.failed(address));
     }
 
-    /// Call this when gossip announces a new leader. The old one may be our server, and frozen or cut off.
-    pub fn note_election(&self) {
+    /// Call this when the leader may have changed.
+    pub fn doubt_leader(&self) {
         self.reorder(|order| order.set_leader(None));
         self.doubt_first();
     }

@@ -1,0 +1,127 @@
+//! Ends the calls that wait for a frozen leader, as soon as another server leads.
+//!
+//! Invariants: a call is given up only if its server is silent too. A leader that has handed over still answers.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::Servers;
+use crate::rpc::{self, RpcClient};
+
+/// A call may take this long before its server is pinged. The silence is then known when the election ends.
+const PATIENCE: Duration = Duration::from_millis(300);
+/// A server is silent if a ping takes this long.
+const SILENCE: Duration = Duration::from_millis(400);
+const PING_TIMEOUT: Duration = Duration::from_secs(10);
+/// For this long after an election, new calls may still go to the former leader.
+const AFTERMATH: Duration = Duration::from_secs(3);
+
+/// When the last ping of each server has ended. The lock is held during a ping, so that slow calls share it.
+#[derive(Debug, Default)]
+pub(crate) struct Pings(parking_lot::Mutex<BTreeMap<SocketAddr, Arc<tokio::sync::Mutex<Option<Instant>>>>>);
+
+impl Pings {
+    /// Returns when `deposed` has, and the server is silent.
+    pub(crate) async fn until_silent(&self, client: &RpcClient, server: SocketAddr, deposed: impl Future<Output = ()>) {
+        let mut deposed = pin!(deposed);
+        loop {
+            sleep(PATIENCE).await;
+
+            let silence = async {
+                sleep(SILENCE).await;
+                deposed.as_mut().await;
+            };
+            tokio::select! {
+                biased;
+                () = Box::pin(self.ping(client, server)) => {}
+                () = silence => return,
+            }
+        }
+    }
+
+    async fn ping(&self, client: &RpcClient, server: SocketAddr) {
+        let shared = {
+            let mut all = self.0.lock();
+            all.retain(|other, shared| *other == server || Arc::strong_count(shared) > 1);
+            Arc::clone(all.entry(server).or_default())
+        };
+
+        let mut ended = shared.lock().await;
+        if ended.is_none_or(|at| at.elapsed() >= PATIENCE) {
+            client.probe(server, &rpc::PING, PING_TIMEOUT).await;
+            *ended = Some(Instant::now());
+        }
+    }
+}
+
+/// The last election that gossip has announced.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Election {
+    at: Instant,
+    leader: SocketAddr,
+    /// `None` if this agent has not known the leader.
+    former: Option<SocketAddr>,
+}
+
+impl Election {
+    fn may_have_deposed(&self, server: SocketAddr, call_began: Instant) -> bool {
+        self.leader != server && self.former.is_none_or(|former| former == server) && call_began < self.at + AFTERMATH
+    }
+}
+
+impl Servers {
+    /// Call this when gossip announces a new leader. The old one may be our server, and frozen or cut off.
+    pub fn note_election(&self, leader_name: &str) {
+        let (leader, followed) = self.with(|servers| {
+            let leader = servers.iter().find(|server| server.name == leader_name);
+            (
+                leader.map(|server| server.address),
+                servers.iter().find(|server| server.leads).map(|server| server.address),
+            )
+        });
+
+        self.0.election.send_modify(|last| {
+            let former = followed.filter(|followed| Some(*followed) != leader).or(last.map(|last| last.leader));
+            *last = leader.map(|leader| Election { at: Instant::now(), leader, former });
+        });
+        self.doubt_leader();
+    }
+
+    /// Returns when a call that begins now should leave this server. Other calls then avoid it too.
+    pub(crate) async fn until_deposed(&self, client: &RpcClient, server: SocketAddr) {
+        let began = Instant::now();
+        let deposed = async {
+            let is_deposed = |last: &Option<Election>| last.is_some_and(|last| last.may_have_deposed(server, began));
+            // The sender lives as long as this list.
+            let _ = self.0.election.subscribe().wait_for(is_deposed).await;
+        };
+        self.0.pings.until_silent(client, server, deposed).await;
+
+        self.failed(server);
+        self.set_contact(server, false);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{AFTERMATH, Election, Instant, SocketAddr};
+
+    #[test]
+    fn an_election_concerns_only_the_former_leader_and_the_calls_of_that_time() {
+        let server = |port| SocketAddr::from(([10, 0, 0, 1], port));
+        let at = Instant::now();
+        let deposed = |former: Option<u16>, began| {
+            let election = Election { at, leader: server(1), former: former.map(server) };
+            [1, 2, 3].map(|port| election.may_have_deposed(server(port), began))
+        };
+
+        assert_eq!(deposed(Some(2), at), [false, true, false]);
+        assert_eq!(deposed(None, at), [false, true, true]);
+        assert_eq!(deposed(Some(2), at + AFTERMATH), [false; 3]);
+    }
+}
