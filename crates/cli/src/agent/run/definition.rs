@@ -61,6 +61,8 @@ fn check_target(given: &str, address: &str, port: i64) -> Result<(&'static str, 
         Ok(("HTTP", given.to_owned()))
     } else if lower != "tcp" && !given.starts_with('/') {
         Err(format!("-check must be a path such as /health, a URL, or tcp, not {}", go::quote(given)))
+    } else if u16::try_from(port).is_err() {
+        Err(format!("-port={port} is not between 1 and 65535"))
     } else if port == 0 {
         Err(format!("-check={given} needs -port"))
     } else if lower == "tcp" {
@@ -82,6 +84,7 @@ mod tests {
         assert_eq!(check("TCP", "::1", 80).unwrap(), "TCP [::1]:80");
         assert_eq!(check("https://web/up", "10.0.0.1", 0).unwrap(), "HTTP https://web/up");
         assert_eq!(check("/health", "", 0).unwrap_err(), "-check=/health needs -port");
+        assert_eq!(check("tcp", "", 99999).unwrap_err(), "-port=99999 is not between 1 and 65535");
         assert!(check("health", "", 80).unwrap_err().starts_with("-check must be a path"));
     }
 }
