@@ -35,6 +35,8 @@ class Shape:
     is_dns_stale: bool = True
     # The first server begins alone, and the others join it.
     is_grown: bool = False
+    # Without `raft_multiplier`, the timeouts of Raft adapt.
+    adapts: bool = True
 
 
 class Overdue(Exception):
@@ -79,7 +81,7 @@ def configuration(shape: Shape, home: Path, name: str, is_server: bool) -> dict[
         "disable_update_check": True,
         "dns_config": {"allow_stale": shape.is_dns_stale, "udp_answer_limit": 16},
         "encrypt": base64.b64encode(b"storm".ljust(32)).decode(),
-        "performance": {"raft_multiplier": 2},
+        "performance": {} if shape.adapts else {"raft_multiplier": 2},
         "ports": {"https": HTTPS_PORT, "grpc": -1, "grpc_tls": -1, "serf_wan": -1},
         "retry_interval": "1s",
         "retry_join": [f"127.0.0.{11 + n}" for n in range(shape.servers)],

@@ -68,7 +68,7 @@ def plan(seed: int, seconds: float, kinds: Sequence[str], has_old_binary: bool =
 
     # The operator has other random numbers, so that a new operation changes none of the other episodes.
     operator = random.Random(f"operator {seed}")
-    shape = replace(shape, is_grown=operator.random() < GROWN)
+    shape = replace(shape, is_grown=operator.random() < GROWN, adapts=seed % 3 != 0)
     operations = [kind for kind in kinds if FAULTS[kind].is_operation]
 
     # So have the faults of health checks.

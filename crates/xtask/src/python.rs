@@ -27,11 +27,16 @@ const GRPC_LIBRARIES: &str = "tests/python/proxyless/libraries";
 /// The management token of the agent with access control.
 const ROOT: &str = "11111111-2222-3333-4444-555555555555";
 
+pub(crate) fn python_consul() -> Result<PathBuf> {
+    let [(name, packages), _] = CLIENTS;
+    environment(name, packages, "consul, requests")
+}
+
 /// The flows and the example programs with python-consul. Without Python or PyPI they are skipped.
 pub(crate) fn main_job(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
-    let [(name, packages), _] = CLIENTS;
+    let [(name, _), _] = CLIENTS;
     steps.announce(&format!("the Python environment of {name}"));
-    match environment(name, packages, "consul, requests") {
+    match python_consul() {
         Ok(python) => with_each_agent(steps, tally, name, &python),
         Err(error) => {
             tally.skip(&format!("the main job with {name}"), &format!("{error:#}"));

@@ -5,6 +5,7 @@ use std::process::Command;
 use anyhow::{Result, bail};
 
 use crate::moving::in_own_network;
+use crate::python;
 use crate::step::{Steps, cargo, output, run, succeeds};
 use crate::tally::Tally;
 
@@ -53,6 +54,10 @@ pub(crate) fn with_options(options: &[&str]) -> Result<()> {
 
 /// What this machine lacks.
 fn obstacle() -> Option<&'static str> {
+    if python::python_consul().is_err() {
+        return Some("python-consul cannot be installed");
+    }
+
     let needs: [(&[&str], &str); 5] = [
         (&["mount", "-t", "tmpfs", "disk", "tests/storm"], "it needs root, or user namespaces"),
         (&["nft", "add table ip probe"], "`nft` is missing, or the kernel lacks nftables"),

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result};
 
-use crate::python::{CLIENTS, environment};
+use crate::python::python_consul;
 use crate::step::{Steps, cargo, output, run};
 
 const DIR: &str = "target/upgrade";
@@ -14,8 +14,7 @@ const DIR: &str = "target/upgrade";
 pub(crate) fn from_commit(commit: &str) -> Result<()> {
     let resolve = ["rev-parse", "--verify", "--end-of-options", &format!("{commit}^{{commit}}")];
     let commit = output(Command::new("git").args(resolve)).context("this repository has no such commit")?;
-    let [(client, packages), _] = CLIENTS;
-    let python = environment(client, packages, "consul, requests")?;
+    let python = python_consul()?;
 
     let mut steps = Steps::new(3);
     steps.announce(&format!("the binary of {commit}"));

@@ -9,6 +9,7 @@ from faults.membership import Move, Replace, Shrink
 from faults.network import Loss, Partition, PowerCut
 from faults.process import BlockedLog, ClockJump, Kill, Pause, Reload, Upgrade
 from faults.restore import InterruptedRestore, WholeRestore
+from faults.rollout import Rollout
 from faults.rpc import BlockedRpc
 from faults.strays import BlankFounder, PastImage, StalePeers
 from faults.targets import HangingTargets, SilentZone
@@ -21,6 +22,6 @@ _ALL: list[type[Fault]] = [
     *(WholeRestore, InterruptedRestore, LostMajority),
     *(Shrink, Replace, Move, SlowLink),
     *(PastImage, BlankFounder, StalePeers, CorrectedPeers),
-    *(BlockedRpc, HangingTargets, SilentZone),
+    *(BlockedRpc, HangingTargets, SilentZone, Rollout),
 ]
 FAULTS = {fault.name: fault for fault in _ALL}
