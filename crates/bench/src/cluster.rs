@@ -89,23 +89,25 @@ pub(crate) fn ours_at(dir: tempfile::TempDir) -> Result<Servers> {
     Ok(Servers { children, addresses, dir })
 }
 
-fn etcd() -> Option<Servers> {
-    let dir = here().ok()?;
+/// Starts one of three members, which count from 1.
+pub(crate) fn etcd_member(dir: &Path, at: usize) -> Result<Child> {
     let peers: Vec<String> = (1..=3).map(|at| format!("e{at}=http://127.0.4.{at}:2380")).collect();
-    let mut children = Vec::new();
-    for at in 1..=3 {
-        let (client, peer) = (format!("http://127.0.4.{at}:2379"), format!("http://127.0.4.{at}:2380"));
-        let started = Command::new("etcd")
-            .args(["--name", &format!("e{at}"), "--log-level", "error", "--initial-cluster-state", "new"])
-            .args(["--data-dir", &dir.path().join(format!("e{at}")).display().to_string()])
-            .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
-            .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
-            .args(["--initial-cluster", &peers.join(",")])
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn();
-        children.push(started.ok()?);
-    }
+    let client = format!("http://127.0.4.{at}:2379");
+    let peer = format!("http://127.0.4.{at}:2380");
+
+    let mut command = Command::new("etcd");
+    command
+        .args(["--name", &format!("e{at}"), "--log-level", "error", "--initial-cluster-state", "new"])
+        .args(["--data-dir", &dir.join(format!("e{at}")).display().to_string()])
+        .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
+        .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
+        .args(["--initial-cluster", &peers.join(",")]);
+    Ok(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?)
+}
+
+pub(crate) fn etcd() -> Option<Servers> {
+    let dir = here().ok()?;
+    let children = (1..=3).map(|at| etcd_member(dir.path(), at).ok()).collect::<Option<_>>()?;
     let addresses = (1..=3).map(|at| SocketAddr::from(([127, 0, 4, at], 2379))).collect();
     Some(Servers { children, addresses, dir })
 }
