@@ -194,7 +194,7 @@ impl Replica {
     }
 
     /// Advances the clock of raft, and starts rounds of heartbeats on a leader.
-    pub(crate) fn tick(&mut self, now: Moment) {
+    pub(crate) fn tick(&mut self, now: Moment, turn: &mut Turn) {
         if self.is_alone() {
             // The first tick beside a peer must not seem late.
             self.next_tick = self.next_tick.max(now);
@@ -218,6 +218,7 @@ impl Replica {
                 self.node.tick();
             }
             self.settle();
+            turn.silent_leader = self.silent_leader();
             if has_slowed || self.ticks.is_multiple_of(self.settings.timing.heartbeat_ticks() as u64) {
                 self.begin_round(now);
             }
@@ -237,7 +238,8 @@ impl Replica {
         }
 
         let before = self.pace.tick_ns();
-        self.pace.note_delay(now.since_ns(self.next_tick), now);
+        let waits_since = self.rounds.sent.values().next().map_or(now, |oldest| oldest.began);
+        self.pace.note_delay(now.since_ns(self.next_tick.min(waits_since)), now);
         self.pace.lead(now);
         // An election would abandon the restore, and its entries take long.
         if self.is_restoring() {
@@ -245,7 +247,6 @@ impl Replica {
         }
 
         let tick_ns = self.pace.tick_ns();
-        self.led = (self.node.raft.term, tick_ns);
         self.rounds.shorten(tick_ns);
         if tick_ns > before {
             self.flows.hurry();
@@ -275,6 +276,7 @@ impl Replica {
         if leads {
             self.heard = self.heard.max(Some(round.began));
             self.pace.note_delay(now.since_ns(round.began), now);
+            self.led = (self.node.raft.term, round.tick_ns);
         }
         if leads && self.lease_is_void_in != self.node.raft.term && !self.is_alone() {
             self.lease.extend(round.began.after_ns(LEASE_TICKS * round.tick_ns));

@@ -146,6 +146,8 @@ pub struct Turn {
     pub applied_bytes: u64,
     /// Whether a damaged entry was found in the store. The state is intact.
     pub has_met_damage: bool,
+    /// Ask this peer whether its process runs. If it answers, call [`Replica::peer_runs`].
+    pub silent_leader: Option<Peer>,
     /// Failed members to force-leave from the gossip pool.
     pub force_leave: Vec<String>,
     /// Log messages from the leader's tasks.
@@ -253,7 +255,7 @@ pub struct Replica {
     /// This server grants no votes until then, because it supports a leader's lease, or may have before it restarted.
     silent_until: Moment,
     vacancy: Option<vacancy::Vacancy>,
-    /// The term and the tick with which this server last led.
+    /// The term and the tick of the last round that a majority has answered.
     led: (u64, i64),
     /// The server that takes over once the pending proposals are applied, and the last tick to wait for that.
     successor: Option<(u64, u64)>,
@@ -435,7 +437,7 @@ impl Replica {
         }
         turn.take_news(&mut self.news);
         if self.outage.is_none() {
-            self.tick(now);
+            self.tick(now, &mut turn);
             if self.is_leader() {
                 self.hand_over_if_short(now);
                 self.tasks.set_stage(self.stage(), &self.state, now);

@@ -100,6 +100,16 @@ impl Pace {
         }
     }
 
+    /// The leader's process runs, so its disk may only be slow. Its next heartbeat ends this.
+    pub(crate) fn await_busy_leader(&mut self) {
+        self.named_in = 0;
+        self.be_patient();
+    }
+
+    pub(crate) fn is_patient(&self) -> bool {
+        self.tick_ns == self.timing.tick_ns()
+    }
+
     /// Call it for each tick without a leader.
     pub(crate) fn await_election(&mut self, heard: Option<Moment>, now: Moment) {
         if heard.is_none_or(|heard| now.since_ns(heard) > LEADERLESS_TICKS * self.tick_ns) {

@@ -1,16 +1,18 @@
-//! An early election, because the leader's port refuses connections.
+//! Hints from the leader's port. If it refuses connections, the election is early. If it answers, the election is late.
 //!
-//! Invariants: that is only a hint, since a firewall can cause it. A server neither asks for votes nor grants one before
+//! Invariants: a refusal is no proof, since a firewall can cause it. A server neither asks for votes nor grants one before
 //! its pledge to the leader has ended, and a majority must have got the hint.
 
 use raft::eraftpb::Message;
 use raft::{INVALID_ID, StateRole};
 
-use crate::{Error, Moment, Replica, Turn};
+use crate::{Error, Moment, Peer, Replica, Turn};
 
 /// The others may be bound a little longer. After this many tries, only the election timeout counts.
 const TRIES_MAX: u8 = 3;
 const RETRY_TICKS: i64 = 3;
+/// By then, one heartbeat is missing.
+const SILENT_TICKS: usize = 4;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Vacancy {
@@ -27,6 +29,22 @@ impl Vacancy {
 }
 
 impl Replica {
+    /// The leader, once in each silence that may end in a quick election.
+    pub(crate) fn silent_leader(&self) -> Option<Peer> {
+        let raft = &self.node.raft;
+        let is_due =
+            raft.state == StateRole::Follower && raft.election_elapsed == SILENT_TICKS && !self.pace.is_patient();
+        self.configuration().peers.get(&raft.leader_id).filter(|_| is_due).cloned()
+    }
+
+    /// Reports that a peer has answered on a new connection.
+    pub fn peer_runs(&mut self, number: u64) {
+        let raft = &self.node.raft;
+        if raft.state == StateRole::Follower && raft.leader_id == number && raft.election_elapsed >= SILENT_TICKS {
+            self.pace.await_busy_leader();
+        }
+    }
+
     /// Reports that a peer has closed its connection, and takes no new one.
     pub fn peer_is_gone(&mut self, number: u64, now: Moment) {
         let raft = &self.node.raft;

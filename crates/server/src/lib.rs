@@ -318,6 +318,10 @@ pub(crate) enum Request {
     Gone {
         number: u64,
     },
+    /// A peer has answered on a new connection.
+    Runs {
+        number: u64,
+    },
     /// The result of sending a snapshot.
     SnapshotSent {
         number: u64,
@@ -507,7 +511,8 @@ impl Server {
             thread: Mutex::new(None),
             config,
         });
-        let turning = replica_thread::ReplicaLoop::new(replica, Arc::clone(&shared), activity.clone());
+        let turning =
+            replica_thread::ReplicaLoop::new(replica, Arc::clone(&shared), activity.clone(), reception.clone());
         handle.spawn(watchdog::watch(Arc::downgrade(&shared), activity, links));
         let thread = std::thread::Builder::new()
             .name("replica".to_owned())

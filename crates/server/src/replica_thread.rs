@@ -20,6 +20,7 @@ use tokio::sync::oneshot;
 use crate::monitoring::Saturation;
 use crate::queue::Queue;
 use crate::stall::StallDetector;
+use crate::transport::RaftReceiver;
 use crate::upkeep::{self, Upkeep};
 use crate::{ClusterView, Error, Locks, Request, Shared, Stage, Write, leadership, now, wall_clock};
 
@@ -52,6 +53,7 @@ pub(crate) struct ReplicaLoop {
     /// How many snapshots in a row have failed, and when the next may be tried.
     snapshot_failures: Option<(u32, Instant)>,
     upkeep: Upkeep,
+    reception: RaftReceiver,
     /// A repair has emptied the replica's state. Readers keep the old one until the new one is complete.
     is_withholding: bool,
     /// `None` if the server was started outside of a runtime.
@@ -73,7 +75,12 @@ impl Drop for ReplicaLoop {
 }
 
 impl ReplicaLoop {
-    pub(crate) fn new(replica: Replica, shared: Arc<Shared>, activity: disk::Activity) -> Self {
+    pub(crate) fn new(
+        replica: Replica,
+        shared: Arc<Shared>,
+        activity: disk::Activity,
+        reception: RaftReceiver,
+    ) -> Self {
         stand(&shared, &replica, true);
         ReplicaLoop {
             replica: Some(replica),
@@ -87,6 +94,7 @@ impl ReplicaLoop {
             fenced: None,
             snapshot_failures: None,
             upkeep: Upkeep::new(activity),
+            reception,
             is_withholding: false,
             stall: tokio::runtime::Handle::try_current().ok().map(StallDetector::new),
         }
@@ -167,6 +175,11 @@ impl ReplicaLoop {
             Request::Gone { number } => {
                 if let Some(replica) = &mut self.replica {
                     replica.peer_is_gone(number, at);
+                }
+            }
+            Request::Runs { number } => {
+                if let Some(replica) = &mut self.replica {
+                    replica.peer_runs(number);
                 }
             }
             Request::SnapshotSent { number, arrived } => {
@@ -370,6 +383,9 @@ impl ReplicaLoop {
         leadership::log(&turn.notices);
         if let Some(checkpoint) = turn.checkpoint {
             self.shared.digests.keep(*checkpoint);
+        }
+        if let Some(leader) = turn.silent_leader {
+            self.shared.raft_runtime.handle().spawn(self.reception.clone().check_silent(leader));
         }
         if !turn.force_leave.is_empty() {
             self.shared.force_leaves.send_replace(turn.force_leave);

@@ -11,6 +11,7 @@
 mod addresses;
 mod line;
 mod links;
+mod pulse;
 mod snapshot;
 
 use std::collections::HashMap;
@@ -335,21 +336,8 @@ impl RaftReceiver {
 
         let ended = self.receive_messages(stream, &greeting, standing).await;
         self.acquaintances.note_closed(replica::number_of(&greeting.id), &greeting.address);
-        if self.links.last_leader_is(&greeting.id) && self.refuses_connections(&greeting).await {
-            self.inbox.offer(Request::Gone { number: replica::number_of(&greeting.id) });
-        }
+        self.check_after_close(&greeting).await;
         Err(ended)
-    }
-
-    /// A closed connection alone may come from a firewall or an idle timeout. Silence is left to the election timeout.
-    async fn refuses_connections(&self, peer: &Handshake) -> bool {
-        let question = Handshake { version: VERSION, purpose: Purpose::Ask, ..Handshake::default() };
-        let asking = async {
-            let mut stream = connect(&peer.address, &question, &self.dialer).await?;
-            read_frame(&mut stream, &mut Vec::new(), GREETING_MAX).await
-        };
-        let failure = within(CONNECT_WAIT, asking).await.err();
-        failure.is_some_and(|error| error.kind() != std::io::ErrorKind::TimedOut)
     }
 
     /// Returns why the connection has ended.

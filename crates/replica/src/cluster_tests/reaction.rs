@@ -128,6 +128,31 @@ fn pauses_lengthen_the_timeouts_for_some_minutes() {
 }
 
 #[test]
+fn a_stall_of_the_disks_causes_no_election_while_the_processes_run() {
+    let (mut pool, leader) = adaptive();
+    let before = reign(&mut pool);
+    let followers = pool.followers(leader);
+
+    let stalled = pool.replicas.remove(&leader).unwrap();
+    pool.turns.clear();
+    pool.pass(400);
+    for number in &followers {
+        assert_eq!(pool.turns[number].iter().filter(|turn| turn.silent_leader.is_some()).count(), 1);
+        pool.replicas.get_mut(number).unwrap().peer_runs(leader);
+    }
+    pool.pass(1600);
+    pool.replicas.insert(leader, stalled);
+    pool.pass(200_000);
+    assert_eq!((reign(&mut pool), pool.tick_ms()), (before, 75));
+
+    let stalled: Vec<_> = followers.iter().map(|number| pool.replicas.remove_entry(number).unwrap()).collect();
+    pool.pass(2000);
+    pool.replicas.extend(stalled);
+    pool.pass(2000);
+    assert_eq!(reign(&mut pool), before);
+}
+
+#[test]
 fn a_false_alarm_doubles_the_timeouts_and_a_hand_over_does_not() {
     let (mut pool, _) = adaptive();
     let heir = pool.leader().heir().unwrap().id.clone();

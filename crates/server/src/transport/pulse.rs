@@ -1,0 +1,38 @@
+//! Finds out whether the leader's process runs, by a question on a new connection. Its replica's thread is not involved.
+//!
+//! Invariants: silence is reported as nothing, so only the election timeout decides about a frozen leader.
+
+use std::io::{self, ErrorKind};
+
+use replica::{Peer, number_of};
+
+use super::{CONNECT_WAIT, GREETING_MAX, Handshake, Purpose, RaftReceiver, VERSION, connect, read_frame, within};
+use crate::Request;
+
+impl RaftReceiver {
+    /// A closed connection alone may come from a firewall or an idle timeout.
+    pub(super) async fn check_after_close(&self, peer: &Handshake) {
+        if self.links.last_leader_is(&peer.id)
+            && self.take_pulse(&peer.address).await.is_err_and(|error| error.kind() != ErrorKind::TimedOut)
+        {
+            self.inbox.offer(Request::Gone { number: number_of(&peer.id) });
+        }
+    }
+
+    pub(crate) async fn check_silent(self, leader: Peer) {
+        let number = number_of(&leader.id);
+        let address = self.acquaintances.address(number).unwrap_or(leader.address);
+        if self.take_pulse(&address).await.is_ok() {
+            self.inbox.offer(Request::Runs { number });
+        }
+    }
+
+    async fn take_pulse(&self, address: &str) -> io::Result<()> {
+        let question = Handshake { version: VERSION, purpose: Purpose::Ask, ..Handshake::default() };
+        let asking = async {
+            let mut stream = connect(address, &question, &self.dialer).await?;
+            read_frame(&mut stream, &mut Vec::new(), GREETING_MAX).await
+        };
+        within(CONNECT_WAIT, asking).await
+    }
+}
