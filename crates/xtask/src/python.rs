@@ -174,7 +174,7 @@ pub(crate) fn envoy() -> Result<()> {
 pub(crate) fn lint() -> Result<()> {
     let python = environment("lint", &["mypy==1.18.2", "ruff==0.14.0"], "mypy, ruff")?;
     let module = |arguments: &str| run(Command::new(&python).arg("-m").args(arguments.split(' ')));
-    module("mypy --strict --ignore-missing-imports crates/xds/api tests/upgrades")?;
+    module("mypy --strict --ignore-missing-imports crates/xds/api tests/upgrades tests/elections")?;
     module("mypy --strict --exclude tests/twin/(unit|planted) tests/twin")?;
     module("mypy --strict --exclude tests/storm/unit tests/storm")?;
     module(
