@@ -25,8 +25,8 @@ const PAUSE_FACTOR: u32 = 150;
 const ERROR_PAUSE: Duration = Duration::from_secs(10);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The addresses at which a port listens, in order.
-type Bound = Vec<IpAddr>;
+/// The addresses at which a port listens, in order. `None` until the first look.
+type Bound = Option<Vec<IpAddr>>;
 
 #[derive(Default)]
 pub(super) struct Ports(Arc<Mutex<Watched>>);
@@ -73,9 +73,9 @@ impl Port {
         }
     }
 
-    /// A port of another machine counts as closed. `None` if the host's name is not found.
+    /// A port of another machine counts as closed. `None` if that is not known.
     pub(super) async fn is_open(&mut self) -> Option<bool> {
-        let bound = self.bound.borrow_and_update().clone();
+        let bound = self.bound.borrow_and_update().clone()?;
         if bound.is_empty() {
             return Some(false);
         }
@@ -158,7 +158,7 @@ impl Watched {
     fn publish(&self, sockets: &[SocketAddr]) {
         for (port, bound) in &self.ports {
             let from = &sockets[sockets.partition_point(|socket| socket.port() < *port)..];
-            let new: Bound = from.iter().take_while(|socket| socket.port() == *port).map(SocketAddr::ip).collect();
+            let new = Some(from.iter().take_while(|socket| socket.port() == *port).map(SocketAddr::ip).collect());
             bound.send_if_modified(|old| std::mem::replace(old, new) != *old);
         }
     }

@@ -1,7 +1,8 @@
 //! When a check runs outside of its interval, because its port has closed or opened.
 //!
 //! Invariants: a port whose state agrees with the last result causes no run. A crash loop gets one run in each
-//! [`REFILL`], and the last run that it can afford is kept for a closed port.
+//! [`REFILL`], and the last run that it can afford is kept for a closed port. Follow-ups end with the first success, so
+//! they cause at most one more write.
 
 use std::time::Duration;
 
@@ -10,6 +11,10 @@ use super::Status;
 const REFILL: Duration = Duration::from_secs(4);
 /// This many runs may follow each other at once.
 const BURST: u32 = 6;
+/// A service may listen before it is ready. So a failure after a reopening is followed up, first after this pause.
+const FOLLOW_UP: Duration = Duration::from_millis(200);
+/// The pause doubles each time.
+const FOLLOW_UPS_MAX: u32 = 8;
 
 #[derive(Debug, Default)]
 pub struct ExtraRuns {
@@ -19,12 +24,22 @@ pub struct ExtraRuns {
     has_failed: bool,
     /// The runs so far have used the time up to here.
     busy_until: Duration,
+    /// The port was closed and is open now, and the check has not passed since.
+    is_starting: bool,
+    /// How many extra runs it has had since, and when the last one began.
+    follow_ups: (u32, Duration),
 }
 
 impl ExtraRuns {
     pub fn note_port(&mut self, is_open: bool) {
+        let before = self.is_open.replace(is_open);
+
         // A port that was never seen open may be in another network namespace.
-        self.has_changed |= self.is_open.replace(is_open).unwrap_or(false) != is_open;
+        if before.unwrap_or(false) != is_open {
+            self.has_changed = true;
+            self.is_starting = before == Some(false);
+            self.follow_ups = (0, Duration::ZERO);
+        }
     }
 
     /// Call it before each run, also a regular one.
@@ -34,18 +49,31 @@ impl ExtraRuns {
 
     pub fn note_result(&mut self, status: Status) {
         self.has_failed = status == Status::Critical;
+        self.is_starting &= self.has_failed;
     }
 
     /// The earliest time for an extra run, if one is wanted.
     #[must_use]
     pub fn due(&self) -> Option<Duration> {
+        if self.is_following_up() {
+            let (runs, last) = self.follow_ups;
+            return (runs <= FOLLOW_UPS_MAX).then(|| last + FOLLOW_UP * (1 << (runs - 1)));
+        }
+
         let is_open = self.is_open.filter(|is_open| self.has_changed && *is_open == self.has_failed)?;
         let kept = 1 + u32::from(is_open);
         Some(self.busy_until.saturating_sub(REFILL * (BURST - kept)))
     }
 
     pub fn pay(&mut self, now: Duration) {
-        self.busy_until = self.busy_until.max(now) + REFILL;
+        if !self.is_following_up() {
+            self.busy_until = self.busy_until.max(now) + REFILL;
+        }
+        self.follow_ups = (self.follow_ups.0 + 1, now);
+    }
+
+    fn is_following_up(&self) -> bool {
+        self.is_starting && self.follow_ups.0 > 0
     }
 }
 
@@ -53,7 +81,7 @@ impl ExtraRuns {
 mod tests {
     use super::{BURST, Duration, ExtraRuns, REFILL, Status};
 
-    /// Each letter is a tenth of a second, in which the port is `o`pen or `c`losed. A target that is not `honest` always
+    /// Each letter is a tenth of a second, in which the port is `c`losed, `o`pen, or open but `n`ot ready. A target that is not `honest` always
     /// passes. Returns the extra runs, with capital letters for failures.
     fn runs(first: Status, ports: &str, is_honest: bool) -> String {
         let mut extra = ExtraRuns::default();
@@ -61,7 +89,7 @@ mod tests {
 
         let step = |(at, port): (u32, char)| {
             let now = Duration::from_millis(100) * at;
-            extra.note_port(port == 'o');
+            extra.note_port(port != 'c');
             extra.due().filter(|due| *due <= now)?;
 
             let passes = port == 'o' || !is_honest;
@@ -79,6 +107,15 @@ mod tests {
         assert_eq!(runs(Status::Critical, "ooo", true), "r--");
         assert_eq!(runs(Status::Passing, "ccc", false), "---");
         assert_eq!(runs(Status::Passing, "occcoo", false), "-r----");
+    }
+
+    #[test]
+    fn only_a_service_that_has_just_started_is_followed_up() {
+        assert_eq!(runs(Status::Passing, "ocnnnnnnnooooooooooo", true), "-RR-R---R-------r---");
+        assert_eq!(runs(Status::Critical, "nnnnnn", true), "R-----");
+
+        let never_ready = runs(Status::Critical, &format!("c{}", "n".repeat(5000)), true);
+        assert_eq!(never_ready.matches('R').count(), 9);
     }
 
     #[test]
