@@ -273,7 +273,7 @@ impl Board {
         ranking.rotate_left(first);
 
         let (Method::Connect(interval) | Method::Ping(interval)) = entry.method else { return };
-        let (next, action) = match entry.step(&ranking, now < self.began + GATHERING, now) {
+        let (next, action) = match entry.step(&ranking, now < self.began + GATHERING, state, now) {
             Step::Wait => return,
             Step::Ask(agents) => return self.assign(key, agents, now),
             Step::Retry => (now + RETRY, None),

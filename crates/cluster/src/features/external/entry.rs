@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use local::check::Status;
 use local::check::thresholds::Thresholds;
+use state::State;
+use state::catalog::SERF_HEALTH;
 use state::health::external::Method;
 use state::health::{CRITICAL, HealthCheck};
 use tokio::time::Instant;
@@ -16,7 +18,8 @@ use super::round::{self, Round, Verdict};
 
 /// The only agent with the right network may be restarting. The check waits this long for it.
 const AGENT_WAIT: Duration = Duration::from_secs(60);
-/// The same before a removal, if the other agents get no answer. They may just lack a route.
+/// The same before a removal, if the other agents get no answer: they may just lack a route. Also if that agent still
+/// gossips: it may just not reach the servers.
 const SILENCE_WAIT: Duration = Duration::from_secs(3600);
 /// How often an output is written if nothing else has changed.
 const TEXT_INTERVAL: Duration = Duration::from_secs(300);
@@ -107,8 +110,13 @@ impl Entry {
         self.unknown_since.is_some()
     }
 
+    fn is_last_witness_alive(&self, state: &State) -> bool {
+        let gossip = self.reached_by.as_ref().and_then(|agent| state.check_on(agent, SERF_HEALTH));
+        gossip.is_some_and(|check| check.status != CRITICAL)
+    }
+
     /// `ranking` has the agents that may run it. While `is_gathering`, further ones may still find the leader.
-    pub(super) fn step(&mut self, ranking: &[String], is_gathering: bool, now: Instant) -> Step {
+    pub(super) fn step(&mut self, ranking: &[String], is_gathering: bool, state: &State, now: Instant) -> Step {
         let is_due = self.end().is_some_and(|end| end <= now);
         let is_critical = self.check.status == CRITICAL;
         let witnesses = match (is_due, is_critical && round::is_result(&self.check)) {
@@ -135,7 +143,7 @@ impl Entry {
         self.has_hung = self.round.has_hung();
         match verdict {
             Some(verdict) if verdict.agent.is_none() => self.end_unknown(verdict, now),
-            Some(verdict) => Step::End(self.end_known(verdict, ranking, is_gathering, now)),
+            Some(verdict) => Step::End(self.end_known(verdict, ranking, is_gathering, state, now)),
             None => Step::Retry,
         }
     }
@@ -148,7 +156,14 @@ impl Entry {
         if is_away && now < since + AGENT_WAIT { Step::Retry } else { Step::End(self.publish(verdict, now)) }
     }
 
-    fn end_known(&mut self, verdict: Verdict, ranking: &[String], is_gathering: bool, now: Instant) -> Option<Action> {
+    fn end_known(
+        &mut self,
+        verdict: Verdict,
+        ranking: &[String],
+        is_gathering: bool,
+        state: &State,
+        now: Instant,
+    ) -> Option<Action> {
         if self.unknown_since.take().is_some() || round::is_unknown(&self.check) {
             self.critical_since = self.critical_since.and(Some(now));
         }
@@ -169,7 +184,7 @@ impl Entry {
 
         let wait = match self.reached_by {
             None => Duration::ZERO,
-            Some(_) if self.has_hung => SILENCE_WAIT,
+            Some(_) if self.has_hung || self.is_last_witness_alive(state) => SILENCE_WAIT,
             Some(_) => AGENT_WAIT,
         };
         let is_due = self.end().is_some_and(|end| end + wait <= now);

@@ -319,6 +319,25 @@ fn a_removal_waits_for_the_agent_that_has_reached_the_target() {
 }
 
 #[test]
+fn a_removal_waits_longer_while_that_agent_gossips() {
+    let mut world = World::new(&["a", "b"]).with_checks(1, PASSING, "1s");
+    let gossip = |status| {
+        let check = json!({"Node": "a", "CheckID": "serfHealth", "Status": status});
+        Command::Register(serde_json::from_value(json!({"Node": "a", "Address": "10.0.0.2", "Check": check})).unwrap())
+    };
+    world.apply(gossip(PASSING));
+    world.set(&["b"], Some(Critical));
+    world.run(15);
+    world.agents.remove("a");
+
+    world.run(200);
+    assert_eq!(world.count(CRITICAL, "by b"), 1);
+    world.apply(gossip(CRITICAL));
+    world.run(30);
+    assert_eq!(world.check("0"), None);
+}
+
+#[test]
 fn a_new_leader_waits_for_that_agent_too() {
     let mut world = World::new(&["a", "b"]).with_checks(1, PASSING, "1s");
     world.set(&["b"], Some(Critical));
