@@ -115,4 +115,19 @@ mod tests {
         )
         .await;
     }
+
+    #[tokio::test]
+    async fn a_certificate_that_is_too_large_is_named_as_the_cause() {
+        let names: Vec<String> = (0..400).map(|at| format!("{at}{}", ".sixteen-letters".repeat(12))).collect();
+        let target = stand_in::tls(&Vec::from_iter(names.iter().map(String::as_str))).await;
+
+        let skip = net::tls::Settings { skip_verify: true, ..Default::default() };
+        let tcp = Tcp {
+            address: format!("127.0.0.1:{}", target.port),
+            networks: Default::default(),
+            tls: Some(skip.when_needed()),
+            timeout: Duration::from_secs(30),
+        };
+        assert_eq!(tcp.run().await.output, "tls: certificate chains of more than 64 KiB are not supported yet");
+    }
 }

@@ -6,7 +6,7 @@ use std::fmt;
 use std::io;
 
 use rustls::pki_types::UnixTime;
-use rustls::{AlertDescription, CertificateError, PeerIncompatible, PeerMisbehaved};
+use rustls::{AlertDescription, CertificateError, InvalidMessage, PeerIncompatible, PeerMisbehaved};
 
 use super::x509::{Fault, Refusal};
 
@@ -38,6 +38,9 @@ impl TlsError {
 
     fn from_rustls(error: &rustls::Error, first: &[u8]) -> TlsError {
         match error {
+            rustls::Error::InvalidMessage(
+                InvalidMessage::HandshakePayloadTooLarge | InvalidMessage::CertificatePayloadTooLarge,
+            ) => TlsError::Io("tls: certificate chains of more than 64 KiB are not supported yet".to_owned()),
             rustls::Error::InvalidMessage(_) => TlsError::NotTls { http: first.starts_with(b"HTTP/") },
             rustls::Error::InvalidCertificate(reason) => TlsError::Verification(x509_text(reason)),
             rustls::Error::AlertReceived(alert) => {
