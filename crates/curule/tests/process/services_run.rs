@@ -161,10 +161,29 @@ fn a_killed_run_ends_its_program_and_its_instance() {
 }
 
 #[test]
+fn the_children_of_the_program_get_their_grace_and_no_more() {
+    let home = Home::dev();
+    let agent = home.start();
+    let script =
+        "(trap 'sleep 0.5; touch finished' TERM; touch started; for _ in $(seq 1200); do sleep 0.1; done) & wait";
+    let mut run = Run::start(&home, agent.http, "run", &["-name=web", "-drain=0s", "-grace=3s"], script);
+    wait_until("the child runs", || run.has("started"));
+
+    run.signal(Signal::SIGTERM);
+    assert_eq!(run.exit_code(), Some(143));
+    assert!(run.has("finished") && run.errors().contains("killing it"), "{}", run.errors());
+}
+
+#[test]
 fn bad_input_starts_no_program() {
     let home = Home::dev();
     let agent = home.start();
-    let cases: [(&[&str], &str); 5] = [
+    let script = home.write("script.hcl", r#"service { name = "web" check { args = ["true"] interval = "1s" } }"#);
+    let script = script.to_str().unwrap();
+    let cases: [(&[&str], &str); 8] = [
+        (&[script], "Scripts are disabled"),
+        (&[script, script], "twice"),
+        (&["-name=web", "-port=99999"], "between 0 and 65535"),
         (&[], "Give -name or a definition file"),
         (&["-name=web", "-check=/health"], "needs -port"),
         (&["-port=80", "web.hcl"], "-port needs -name"),

@@ -113,6 +113,11 @@ impl Group {
         Ok(killpg(self.0, Raw::SIGTERM)?)
     }
 
+    #[must_use]
+    pub fn has_ended(&self) -> bool {
+        killpg(self.0, None).is_err()
+    }
+
     /// Fails if the group has ended by itself.
     pub fn kill(&self) -> io::Result<()> {
         Ok(killpg(self.0, Raw::SIGKILL)?)

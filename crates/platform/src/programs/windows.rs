@@ -135,6 +135,12 @@ impl Group {
         self.kill()
     }
 
+    /// Call it only after [`Group::terminate`], which leaves no program here.
+    #[must_use]
+    pub fn has_ended(&self) -> bool {
+        true
+    }
+
     pub fn kill(&self) -> io::Result<()> {
         self.0.terminate(1)
     }

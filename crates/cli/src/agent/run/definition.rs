@@ -1,9 +1,11 @@
 //! Turns the command line of `services run` into a program and its services.
 
+use std::collections::BTreeSet;
+
 use go::flags::Parsed;
 use serde_json::{Value, json};
 
-use crate::agent::services::{SERVICE_FLAGS, from_files, from_flags, text_of};
+use crate::agent::services::{SERVICE_FLAGS, from_files, from_flags, id_of, text_of};
 use crate::{CommandError, Invocation};
 
 /// Removes the program from the arguments, and leaves the files.
@@ -33,7 +35,15 @@ pub(super) fn services(invocation: &mut Invocation<'_>) -> Result<Vec<Value>, Co
         }
 
         let bodies = from_files(invocation)?;
+        let mut ids = BTreeSet::new();
+        if let Some(id) = bodies.iter().map(id_of).find(|id| !ids.insert(id.to_lowercase())) {
+            return Err(format!("The files define the service ID {} twice", go::quote(id)).into());
+        }
         return if bodies.is_empty() { Err("The files define no service".into()) } else { Ok(bodies) };
+    }
+
+    if u16::try_from(parsed.int("port")).is_err() {
+        return Err(format!("-port={} is not between 0 and 65535", parsed.int("port")).into());
     }
 
     let mut body = from_flags(invocation)?;
@@ -61,8 +71,6 @@ fn check_target(given: &str, address: &str, port: i64) -> Result<(&'static str, 
         Ok(("HTTP", given.to_owned()))
     } else if lower != "tcp" && !given.starts_with('/') {
         Err(format!("-check must be a path such as /health, a URL, or tcp, not {}", go::quote(given)))
-    } else if u16::try_from(port).is_err() {
-        Err(format!("-port={port} is not between 1 and 65535"))
     } else if port == 0 {
         Err(format!("-check={given} needs -port"))
     } else if lower == "tcp" {
@@ -84,7 +92,6 @@ mod tests {
         assert_eq!(check("TCP", "::1", 80).unwrap(), "TCP [::1]:80");
         assert_eq!(check("https://web/up", "10.0.0.1", 0).unwrap(), "HTTP https://web/up");
         assert_eq!(check("/health", "", 0).unwrap_err(), "-check=/health needs -port");
-        assert_eq!(check("tcp", "", 99999).unwrap_err(), "-port=99999 is not between 1 and 65535");
         assert!(check("health", "", 80).unwrap_err().starts_with("-check must be a path"));
     }
 }

@@ -23,6 +23,8 @@ use super::services::SERVICE_FLAGS;
 use crate::client::{CLIENT, Client};
 use crate::{Command, Exit, Invocation, Io, child};
 
+const GROUP_POLL: Duration = Duration::from_millis(50);
+
 const FLAGS: &[Flag] = &[
     Flag::new("check", Kind::Text, "How to check the service: an HTTP path such as /health, a URL, or tcp."),
     Flag::new("interval", Kind::Duration, "The interval of that check.").or("2s"),
@@ -122,19 +124,26 @@ impl Program {
         let stop = async {
             signal.await;
             self.drain(phase).await;
+        };
+        tokio::select! {
+            ended = child.wait() => return ended,
+            () = stop => {}
+        }
 
-            // These fail only if the program has just ended.
-            let _ = group.as_ref().map(programs::Group::terminate);
-            sleep(self.grace).await;
+        // Signals fail only if the programs have just ended.
+        let _ = group.as_ref().map(programs::Group::terminate);
+        let all_ended = async {
+            let _ = child.wait().await;
+            // A shell may end at once, and leave its children to finish their requests.
+            while group.as_ref().is_some_and(|group| !group.has_ended()) {
+                sleep(GROUP_POLL).await;
+            }
+        };
+        if timeout(self.grace, all_ended).await.is_err() {
             complain(format!("The program has not ended within {:?}; killing it", self.grace));
             let _ = group.as_ref().map(programs::Group::kill);
-            std::future::pending().await
-        };
-
-        tokio::select! {
-            ended = child.wait() => ended,
-            never = stop => never,
         }
+        child.wait().await
     }
 
     /// A second signal ends the wait.

@@ -65,11 +65,18 @@ impl Presence {
 
     /// Registers the service as critical. Fails only if the agent refuses it for good.
     pub(super) async fn begin(&mut self, client: &Client, complain: &dyn Fn(String)) -> Result<(), String> {
-        let Err(failure) = self.register(client).await else { return Ok(()) };
+        let Err(mut failure) = self.register(client).await else { return Ok(()) };
 
-        // Without a leader, an agent also refuses the tokens that it cannot look up.
+        // Compat: 500 may mean a refused definition. Without a leader, both codes may mean that the token cannot be
+        // looked up. The second try rules out that the leader has only just come.
+        let has_leader = matches!(failure, Failure::Status { code: 403 | 500, .. }) && has_leader(client).await;
+        if has_leader {
+            let Err(again) = self.register(client).await else { return Ok(()) };
+            failure = again;
+        }
+
         let is_final = match &failure {
-            Failure::Status { code: 403, .. } => has_leader(client).await,
+            Failure::Status { code: 403 | 500, .. } => has_leader,
             Failure::Status { code, .. } => (400..429).contains(code),
             Failure::Transport(_) | Failure::Answer(_) => false,
         };
