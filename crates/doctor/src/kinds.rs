@@ -486,7 +486,8 @@ pub(crate) const DUPLICATE_NODE: Kind = Kind {
     code: "duplicate_node",
     severity: Warning,
     summary: "Two running agents have the same name or node ID",
-    remedy: "Stop the copy. To use it as a new agent, give it another node_name and an empty data directory.",
+    remedy: "Stop the copy while all servers run. To use it as a new agent, give it another node_name and an empty \
+             data directory.",
     manual: "docs/cluster/clusters.md#add-replace-and-remove-servers",
     is_logged_elsewhere: true,
 };

@@ -594,7 +594,7 @@ impl Server {
     /// A server's RPC address from gossip, falling back to the raft configuration.
     #[must_use]
     pub fn address_of(&self, peer: &Peer) -> String {
-        self.reception.acquaintances.address(number_of(&peer.id)).unwrap_or_else(|| peer.address.clone())
+        self.reception.acquaintances.address(number_of(&peer.id), &peer.address)
     }
 
     /// The leader, if one is known.

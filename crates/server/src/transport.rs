@@ -194,13 +194,13 @@ impl RaftSender {
 impl Outbox for RaftSender {
     fn send(&mut self, outgoing: Outgoing) {
         let Outgoing { peer, number, parcel, state } = outgoing;
-        let known = self.acquaintances.address(number);
-        let Some(address) = known.or(Some(peer.address).filter(|address| !address.is_empty())) else {
+        let address = self.acquaintances.address(number, &peer.address);
+        if address.is_empty() {
             if state.is_some() {
                 self.inbox.force_send(Request::SnapshotSent { number, arrived: false });
             }
             return;
-        };
+        }
         if let Some(state) = state {
             return self.send_snapshot(number, address, parcel, state);
         }

@@ -2,7 +2,7 @@
 //! updated, and let a server without a configuration reply to its peers.
 //!
 //! Invariants: an address stays while messages arrive from it. So neither outdated gossip nor a copy of a running server
-//! redirects its messages.
+//! redirects its messages. If two servers have one ID, the one in the raft configuration wins.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -23,6 +23,8 @@ struct Known {
     address: String,
     /// When the last message has come over a connection that is still open.
     heard_at: Option<Instant>,
+    /// Another address from which a message has come meanwhile, and when.
+    claimant: Option<(String, Instant)>,
 }
 
 impl PeerAddresses {
@@ -37,8 +39,9 @@ impl PeerAddresses {
     }
 
     pub(super) fn note_closed(&self, number: u64, address: &str) {
-        if let Some(known) = self.0.lock().get_mut(&number).filter(|known| known.address == address) {
-            known.heard_at = None;
+        if let Some(known) = self.0.lock().get_mut(&number) {
+            known.heard_at.take_if(|_| known.address == address);
+            known.claimant.take_if(|(claimed, _)| claimed == address);
         }
     }
 
@@ -48,14 +51,23 @@ impl PeerAddresses {
 
         match all.get_mut(&number) {
             Some(known) if known.address == address => known.heard_at = heard_at.or(known.heard_at),
-            Some(known) if known.heard_at.is_some_and(|at| now < at + SILENCE_MAX) => {}
+            Some(known) if known.heard_at.is_some_and(|at| now < at + SILENCE_MAX) => {
+                known.claimant = heard_at.map(|at| (address.to_owned(), at)).or(known.claimant.take());
+            }
             None if !has_room => {}
-            _ => drop(all.insert(number, Known { address: address.to_owned(), heard_at })),
+            _ => drop(all.insert(number, Known { address: address.to_owned(), heard_at, claimant: None })),
         }
     }
 
-    pub(crate) fn address(&self, number: u64) -> Option<String> {
-        self.0.lock().get(&number).map(|known| known.address.clone())
+    /// Where to reach a server that has this address in the raft configuration.
+    pub(crate) fn address(&self, number: u64, configured: &str) -> String {
+        let mut all = self.0.lock();
+        let Some(known) = all.get_mut(&number) else { return configured.to_owned() };
+
+        if let Some((address, at)) = known.claimant.take_if(|(address, _)| address == configured) {
+            *known = Known { address, heard_at: Some(at), claimant: None };
+        }
+        known.address.clone()
     }
 }
 
@@ -67,7 +79,7 @@ mod tests {
     fn an_address_stays_while_messages_arrive_from_it() {
         let addresses = PeerAddresses::default();
         let now = Instant::now();
-        let current = || addresses.address(1).unwrap();
+        let current = || addresses.address(1, "old");
 
         addresses.note(1, "old", now);
         addresses.hear(1, "new", now);
@@ -81,5 +93,17 @@ mod tests {
         addresses.note_closed(1, "moved");
         addresses.note(1, "gossiped", now + SILENCE_MAX);
         assert_eq!(current(), "gossiped");
+    }
+
+    #[test]
+    fn the_server_of_the_configuration_displaces_its_copy() {
+        let addresses = PeerAddresses::default();
+        let now = Instant::now();
+        let after = |heard| {
+            addresses.hear(1, heard, now);
+            addresses.address(1, "original")
+        };
+
+        assert_eq!(["copy", "original", "copy"].map(after), ["copy", "original", "original"]);
     }
 }

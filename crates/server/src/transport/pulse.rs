@@ -21,7 +21,7 @@ impl RaftReceiver {
 
     pub(crate) async fn check_silent(self, leader: Peer) {
         let number = number_of(&leader.id);
-        let address = self.acquaintances.address(number).unwrap_or(leader.address);
+        let address = self.acquaintances.address(number, &leader.address);
         if self.take_pulse(&address).await.is_ok() {
             self.inbox.offer(Request::Runs { number });
         }
