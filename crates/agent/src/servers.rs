@@ -28,7 +28,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Compat: how long a leaving server waits to be removed from the raft configuration.
 const REMOVAL_MAX: Duration = Duration::from_secs(5);
 /// How long a stopping server waits for another leader, and then for the writes that it has accepted.
-const STEP_MAX: Duration = Duration::from_secs(2);
+const HAND_OVER_MAX: Duration = Duration::from_secs(1);
+const WRITES_MAX: Duration = Duration::from_secs(2);
 /// It then still sends the last responses, and turns busy agents away.
 const LINGER: Duration = Duration::from_millis(200);
 /// The interval between bootstrap attempts, with 50% jitter.
@@ -189,8 +190,9 @@ impl Agent {
         }
 
         // Raft may wait for a hung disk, or for servers that are stopping too.
-        let _ = tokio::time::timeout(STEP_MAX, self.leave_servers()).await;
-        let _ = tokio::time::timeout(STEP_MAX, server.finish_writes()).await;
+        let _ = tokio::time::timeout(HAND_OVER_MAX, self.leave_servers()).await;
+        server.mark_left();
+        let _ = tokio::time::timeout(WRITES_MAX, server.finish_writes()).await;
         tokio::time::sleep(LINGER).await;
     }
 
