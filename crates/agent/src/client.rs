@@ -10,7 +10,8 @@ use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use gossip::serf::consul;
 use gossip::serf::identity::{Allegiance, Choice, Identity};
-use gossip::serf::member::Member;
+use gossip::serf::member::{Member, MemberStatus};
+use rand::seq::IteratorRandom as _;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -28,6 +29,8 @@ pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 const HOME_PATIENCE: Duration = Duration::from_secs(300);
 /// How long a new agent that knows one server waits for the other addresses of `retry_join`.
 const SECOND_SERVER_WAIT: Duration = Duration::from_millis(500);
+/// A server may take connections and still not let the agent join.
+const REJOIN_REST: Duration = Duration::from_secs(10);
 /// After a rebuild, about 100 agents join the servers in a second.
 const GREETING_SPREAD_PER_MEMBER: Duration = Duration::from_millis(10);
 
@@ -54,6 +57,7 @@ impl Agent {
         tokio::select! {
             () = self.follow_servers(&servers, &followed) => {}
             () = self.greet_successors(&servers) => {}
+            () = self.rejoin_failed_servers() => {}
             () = saving => {}
             () = announcing => {}
             () = self.cluster().tend_servers(|| self.lan_view().map_or(0, |members| members.len())) => {}
@@ -91,6 +95,28 @@ impl Agent {
                 // The next push/pull does the same.
                 let _ = self.join(&[member.address.to_string()], false).await;
                 tokio::time::sleep(PROBE_INTERVAL).await;
+            }
+        }
+    }
+
+    /// Once gossip has given up all servers, it tries one only every 30 s, and less often in a large pool.
+    async fn rejoin_failed_servers(&self) {
+        let mut pause = PROBE_INTERVAL;
+        loop {
+            tokio::time::sleep(pause).await;
+            let members = self.lan_view().unwrap_or_default();
+            pause = PROBE_INTERVAL + GREETING_SPREAD_PER_MEMBER.mul_f64(members.len() as f64 * rand::random::<f64>());
+
+            let servers = || members.iter().filter(|member| member.tag("role") == "consul");
+            let failed = servers().filter(|member| member.status == MemberStatus::Failed).choose(&mut rand::rng());
+            let Some((member, server)) = failed.and_then(|member| Some((member, consul::server(member)?))) else {
+                continue;
+            };
+
+            let is_needed = servers().all(|member| member.status != MemberStatus::Alive);
+            if is_needed && net::dial::tcp(&server.address.to_string(), Some(PROBE_INTERVAL)).await.is_ok() {
+                let _ = self.join(&[member.address.to_string()], false).await;
+                pause += REJOIN_REST;
             }
         }
     }
