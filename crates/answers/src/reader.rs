@@ -33,7 +33,7 @@ pub(crate) enum Event {
 pub(crate) struct Reader {
     pub id: ReadId,
     pub read: Read,
-    deadline: Duration,
+    pub deadline: Duration,
     pub fetch: Option<Serial>,
     /// The servers' index that it waits to see exceeded. The client's index may be one of ours.
     awaited: Index,
@@ -236,7 +236,7 @@ impl Answers {
             reader.needs_leader = true;
             self.ask(reader, reader.awaited)
         } else if self.needs_view(&reader.read) {
-            let corrects = reader.read.allows_stale() && self.corrects();
+            let corrects = reader.read.takes_memory() && self.corrects();
             self.present(reader, Basis::of(answer, corrects))
         } else {
             self.conclude(reader, answer, meta.index, None)

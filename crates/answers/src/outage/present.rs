@@ -24,7 +24,7 @@ impl Answers {
     /// Whether an answer of the servers is corrected, or gets an index of ours.
     pub(crate) fn needs_view(&self, read: &Read) -> bool {
         let is_ahead = || self.store.peek(&read.question.key).is_some_and(|entry| entry.shown.is_some());
-        read.question.shape.has_health() && (read.allows_stale() && self.corrects() || is_ahead())
+        read.question.shape.has_health() && (read.takes_memory() && self.corrects() || is_ahead())
     }
 
     /// `None` if the read goes to the servers.
@@ -69,7 +69,7 @@ impl Answers {
         let entry = self.store.open(question.key, question.token, self.serial + 1);
         if !question.shape.has_health() {
             let is_older = real < reader.read.min_index;
-            return if is_older { self.give_up(reader) } else { self.conclude(reader, basis.answer, real, None) };
+            return if is_older { self.give_up(reader, None) } else { self.conclude(reader, basis.answer, real, None) };
         }
 
         // If the sightings change faster than they are applied, a read that does not block takes the view that there is.
@@ -88,6 +88,8 @@ impl Answers {
         let mut answer = basis.answer.clone();
         answer.found.response = Arc::clone(last_resort.unwrap_or(&view.response));
         answer.found.meta.index = shown.map_or(real, |shown| shown.index);
+        // A default read that names a leader must be the leader's answer.
+        answer.found.meta.known_leader &= reader.read.allows_stale() || !view.is_corrected;
 
         let nodes = Arc::clone(&view.nodes);
         let is_useless = view.is_void && last_resort.is_none() || answer.found.meta.index < reader.read.min_index;
@@ -95,7 +97,7 @@ impl Answers {
             return self.watch(reader, Some(nodes), Some(until));
         }
         if is_useless && basis.kept.is_some() {
-            return self.give_up(reader);
+            return self.give_up(reader, Some(nodes));
         }
 
         self.show(&question, shown, *basis);
@@ -110,11 +112,18 @@ impl Answers {
     }
 
     /// The memory cannot answer. A server without a leader still may.
-    fn give_up(&mut self, reader: &mut Reader) -> Step {
-        if reader.has_failed || self.outage.reach == Reach::Lost {
+    fn give_up(&mut self, reader: &mut Reader, nodes: Option<Arc<[String]>>) -> Step {
+        if !reader.has_failed && self.outage.reach != Reach::Lost {
+            return self.ask(reader, Index(0));
+        }
+        if self.now.time >= reader.deadline || !self.is_down() {
             return Poll::Ready(Err(Refusal::CannotKnow));
         }
-        self.ask(reader, Index(0))
+
+        // After an error, consul-template pauses for up to a minute, and would miss the return of an instance.
+        reader.has_failed = false;
+        reader.patient_until = None;
+        self.watch(reader, nodes, Some(reader.deadline))
     }
 
     fn await_view(&mut self, reader: &mut Reader, basis: Box<Basis>) -> Step {

@@ -550,12 +550,38 @@ fn a_default_read_of_all_instances_keeps_the_last_one_with_a_warning() {
     wait_until("it has a warning", || statuses() == "passing passing warning");
     asker.get("/v1/health/service/web?passing").status(500);
 
-    set_check(&hosts[0], "pass");
+    // A blocking query outlasts the time without an instance.
+    std::thread::scope(|scope| {
+        let blocking = scope.spawn(|| asker.get(format!("{WEB}&index=1&wait=1m")).status(200));
+        asker.get(format!("{WEB}&index=1&wait=500ms")).status(500);
+        set_check(&hosts[0], "pass");
+        assert_eq!(of_rows(&blocking.join().unwrap().json()), "1");
+    });
     wait_until("it has recovered", || statuses() == "passing passing");
 
     hosts[0].1.put("/v1/agent/service/deregister/web", "").status(200);
     wait_until("it has a warning again", || statuses() == "passing passing warning");
     asker.get("/v1/health/service/web?stale").status(500);
+}
+
+#[test]
+fn a_default_read_stays_corrected_while_a_restarted_server_lists_a_dead_node() {
+    let servers = lone_server("");
+    let [_one, (_two_home, two)] = [host(1, &servers), host(2, &servers)];
+    let config = format!("{FAST} offline_discovery {{ default_reads = true }}");
+    let (home, asker) = client("asker", &config, &servers);
+    let read = || asker.get("/v1/health/service/web?passing").send();
+    wait_until("both are found", || Some(read()).is_some_and(|it| it.code == 200 && of_rows(&it.json()) == "12"));
+    await_saved(&home, 1);
+
+    let homes = kill(servers);
+    two.crash();
+    wait_until("the dead node is hidden", || of_rows(&read().status(200).json()) == "1");
+    let _server = homes[0].start();
+    home.logged("a leader can be reached again");
+
+    let answer = read().status(200);
+    assert_eq!((&*of_rows(&answer.json()), answer.header("X-Consul-Knownleader")), ("1", "false"));
 }
 
 #[test]
