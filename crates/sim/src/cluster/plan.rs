@@ -273,7 +273,7 @@ impl Plan {
             rates,
             down_ms,
             bytes_per_ms: if seed % 7 == 4 { SLOW_BYTES_PER_MS } else { FAST_BYTES_PER_MS },
-            timing: Timing::of_multiplier(if seed % 3 == 2 { 2 } else { 1 }).adaptive(),
+            timing: Timing::of_multiplier(if seed % 6 == 5 { 2 } else { 1 }).adaptive(),
             planted: Planted::Nothing,
             keeps_keys: seed.is_multiple_of(2),
         }
