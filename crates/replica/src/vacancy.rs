@@ -39,8 +39,11 @@ impl Replica {
 
     /// Reports that a peer has answered on a new connection.
     pub fn peer_runs(&mut self, number: u64) {
-        let raft = &self.node.raft;
-        if raft.state == StateRole::Follower && raft.leader_id == number && raft.election_elapsed >= SILENT_TICKS {
+        let raft = &mut self.node.raft;
+        let is_silent = raft.leader_id == number && raft.election_elapsed >= SILENT_TICKS;
+        if raft.state == StateRole::Follower && is_silent && !self.pace.is_patient() {
+            // The short ticks so far count as one long tick.
+            raft.election_elapsed = 1;
             self.pace.await_busy_leader();
         }
     }
