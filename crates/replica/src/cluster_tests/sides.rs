@@ -51,6 +51,29 @@ fn restarted_majority_goes_on_only_if_it_has_served_beside_the_stray() {
 }
 
 #[test]
+fn first_write_of_a_term_is_kept_beside_a_stray_with_the_same_term() {
+    let (mut pool, ids) = Pool::started(&THREE);
+    pool.cut.insert(number_of(ids[0]));
+    pool.recover(ids[0], &ids[..1]);
+    pool.replica(ids[0]).propose(ProposalId(1), set("stray")).unwrap();
+
+    // A client has waited for the election.
+    assert!((0..2000).any(|_| {
+        pool.pass(5);
+        pool.leaders().len() == 2
+    }));
+    pool.write("first");
+    assert_eq!(pool.replica(ids[0]).stats().term, pool.replica(ids[1]).stats().term);
+
+    pool.cut.clear();
+    pool.add_learner(ids[0], ids[1]);
+    pool.add_learner(ids[0], ids[2]);
+    pool.pass(8000);
+    assert_eq!(pool.leaders().len(), 2);
+    assert_eq!(pool.replica(ids[1]).configuration().voters(), 3);
+}
+
+#[test]
 fn departure_survives_a_crash_at_any_step() {
     for steps in 0..=5 {
         let (mut pool, ids) = forked();

@@ -155,8 +155,8 @@ enum Task {
 }
 
 const TASKS: [Task; 10] = [
-    Task::FeatureLevel,
     Task::Epoch,
+    Task::FeatureLevel,
     Task::Acl,
     Task::ApiGateways,
     Task::Catalog,
@@ -254,6 +254,8 @@ pub(crate) struct Tasks {
     /// The tasks' pending proposals, by proposal number.
     proposed: BTreeMap<u64, Proposed>,
     acl_steps: u32,
+    /// The last look did not find this leader's number in the state.
+    lacks_epoch: bool,
     /// Servers whose rejection has already been logged, with the reason.
     refused: BTreeMap<String, String>,
 }
@@ -354,6 +356,13 @@ impl Tasks {
         }
     }
 
+    /// Called before the writes of clients are appended. If the epoch was refused, its retry must not come after them.
+    fn hurry_epoch(&mut self, now: Moment) {
+        if self.lacks_epoch {
+            self.look_soon(Task::Epoch, now);
+        }
+    }
+
     /// Called when tombstones up to `index` have been removed.
     pub(crate) fn tombstones_removed(&mut self, index: Index) {
         self.tombstones.removed(index);
@@ -411,10 +420,11 @@ impl Tasks {
         self.next_look.get(&task).is_some_and(|at| *at <= now) && !self.waits(task)
     }
 
-    /// All tasks wait for a new level, and a new level waits for a change of membership. Otherwise an old server could
-    /// be added while the level rises.
+    /// Tasks wait for a new level, and a new level waits for a change of membership. Otherwise an old server could be
+    /// added while the level rises.
     fn waits(&self, task: Task) -> bool {
         self.proposed.values().any(|proposed| match (task, proposed.task) {
+            (Task::Epoch, pending) => pending == Task::Epoch,
             (_, Task::FeatureLevel) | (Task::FeatureLevel, Task::RaftMembership) => true,
             (task, pending) => task == pending,
         })
@@ -497,6 +507,7 @@ impl Tasks {
             }
             Task::Epoch => {
                 let step = epoch::missing(look).map(|command| (command, "failed to begin an epoch".to_owned()));
+                self.lacks_epoch = step.is_some();
                 (written(step.into_iter().collect()), i64::MAX)
             }
             Task::FeatureGates => {

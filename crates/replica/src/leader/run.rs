@@ -53,6 +53,9 @@ impl Replica {
 
     /// Runs the tasks that are due.
     pub(crate) fn run_tasks(&mut self, now: Moment, turn: &mut Turn) {
+        if !self.staged.is_empty() {
+            self.tasks.hurry_epoch(now);
+        }
         if self.tasks.deadline().is_none_or(|deadline| deadline > now) {
             return;
         }
@@ -119,6 +122,10 @@ impl Replica {
         };
         match done {
             Ok(()) => {
+                if action.task == Some(Task::Epoch) {
+                    // Clients may have proposed writes before this turn.
+                    self.staged.rotate_right(1);
+                }
                 turn.notices.extend(notice);
                 self.tasks.note_proposed(id.0, action);
             }
