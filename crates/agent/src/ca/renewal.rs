@@ -68,7 +68,7 @@ impl Renewal {
                     self.report_expiry(&leaf);
                     let mark = || self.slot.is_outdated.store(true, Ordering::Relaxed);
                     tokio::select! {
-                        () = self.agent.renewal_due(&certificate, &basis, &mut roots, mark) => {}
+                        () = self.agent.renewal_due(&certificate, wall_clock(), &basis, &mut roots, mark) => {}
                         () = renew_now => {}
                     }
                 }
@@ -205,6 +205,7 @@ impl Agent {
     pub(crate) async fn renewal_due(
         &self,
         leaf: &Certificate,
+        received: GoTime,
         basis: &Roots,
         roots: &mut Watched<Roots>,
         outdated: impl FnOnce(),
@@ -223,7 +224,7 @@ impl Agent {
         };
         let expiry = GoTime::from_unix(leaf.not_after, 0);
         tokio::select! {
-            () = sleep_until(schedule::renewal(wall_clock(), expiry, rand::random())) => {}
+            () = sleep_until(schedule::renewal(received, expiry, rand::random())) => {}
             () = rotated => {}
             () = found_early(leaf) => {}
         }

@@ -12,9 +12,10 @@ pub(crate) const RETRY: Backoff = Backoff::millis(500, 15_000);
 const SPREAD_EACH: Duration = Duration::from_millis(40);
 const SPREAD_MAX: Duration = Duration::from_secs(30);
 
-/// When 60 to 80 % of the remaining lifetime has passed. The rest is left for outages of the servers.
-pub(super) fn renewal(now: GoTime, expiry: GoTime, dice: f64) -> GoTime {
-    now.plus(expiry.since(&now).to_std().mul_f64(0.6 + 0.2 * dice).max(RENEWAL_MIN).into())
+/// When 60 to 80 % of the time from receiving a certificate to its expiry has passed. The rest is left for outages of the
+/// servers.
+pub(super) fn renewal(received: GoTime, expiry: GoTime, dice: f64) -> GoTime {
+    received.plus(expiry.since(&received).to_std().mul_f64(0.6 + 0.2 * dice).max(RENEWAL_MIN).into())
 }
 
 /// The delay after receiving a certificate that is not valid yet.

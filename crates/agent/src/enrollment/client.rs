@@ -23,6 +23,7 @@ use serde::de::DeserializeOwned;
 use server::wall_clock;
 use state::ca::Roots;
 use wire::msgpack;
+use wire::time::GoTime;
 
 use super::message::{Config, Grant, Request, Signed};
 use crate::ca::{current, new_request, schedule};
@@ -102,12 +103,19 @@ impl Enrollment {
 
     /// Renews the certificate for as long as this runs. `reload` is called if the servers have sent other settings.
     pub async fn keep_renewed<F: Future>(&self, agent: &Agent, reload: impl Fn() -> F) {
-        let (mut roots, mut basis) = (agent.watch_roots(), Arc::<Roots>::default());
+        let mut roots = agent.watch_roots();
+        let mut basis = Arc::<Roots>::default();
+        let mut renewed_at = None;
+
         while let Some(leaf) = self.certificate() {
-            agent.renewal_due(&leaf, &basis, &mut roots, || ()).await;
+            // The first certificate may be from the data directory. A restart must not postpone its renewal.
+            let received = renewed_at.unwrap_or_else(|| GoTime::from_unix(leaf.not_before, 0));
+            agent.renewal_due(&leaf, received, &basis, &mut roots, || ()).await;
+
             basis = current(&mut roots).unwrap_or_default();
             let before = (self.config(), self.authorities());
             retry(|| self.renew(agent, &leaf, &basis)).await;
+            renewed_at = Some(wall_clock());
             if before != (self.config(), self.authorities()) {
                 reload().await;
             }

@@ -8,15 +8,18 @@ use conformance::{Agent, Value, free_port, json};
 use net::rpc::{Pool, PoolLimits};
 use net::tls::enrolled::{IssuedIdentity, Part};
 use net::tls::rpc::{Outgoing, Settings};
+use nix::sys::signal::Signal;
 use rcgen::{KeyPair, SigningKey as _};
 
 use super::requests::csr;
 use super::{ACLS, ROOT, TOKEN, WEB, configure, get, key, rotate, text, trusts};
 use crate::commands::run;
 use crate::datacenters::pool;
-use crate::harness::{Home, WAIT_TIMEOUT, wait_until};
+use crate::harness::{Home, Process, WAIT_TIMEOUT, wait_until};
 use crate::tls::{Authority, STRICT, agent};
+use crate::wrong_clock::WrongClock;
 
+const FIRST_KEY: &str = "cg8StVXbQJ0gPvMd9o7yrg==";
 const ALLOW: &str = "auto_encrypt { allow_tls = true }";
 
 fn rpc_address(server: &Agent) -> SocketAddr {
@@ -96,30 +99,63 @@ pub(crate) fn jwt(issuer: &KeyPair, subject: &str) -> String {
     format!("{signed}.{}", BASE64_URL_SAFE_NO_PAD.encode(issuer.sign(signed.as_bytes()).expect("it can sign")))
 }
 
+/// A server that enrolls agents, and the home of the client agent `c.example`. The file `jwt` has its valid JWT.
+struct AutoConfig {
+    issuer: KeyPair,
+    server: Process,
+    files: Home,
+    home: Home,
+    _authority: Authority,
+}
+
+impl AutoConfig {
+    /// `adjust` changes both homes.
+    fn new(adjust: impl Fn(Home) -> Home) -> Self {
+        let authority = Authority::new();
+        let issuer = KeyPair::generate_for(&rcgen::PKCS_RSA_SHA256).expect("there is randomness");
+        let rules = format!(
+            r#"encrypt = "{FIRST_KEY}"
+            auto_config {{ authorization {{ enabled = true static {{
+                jwt_validation_pub_keys = [{:?}]
+                claim_mappings {{ sub = "node" }}
+                claim_assertions = ["value.node == \"${{node}}\""]
+            }} }} }}"#,
+            issuer.public_key_pem()
+        );
+        let files = adjust(Home::durable().config(&authority.config("server", STRICT)).config(&rules).config(ACLS));
+        let server = files.start();
+
+        let file = files.write("jwt", &jwt(&issuer, "c.example"));
+        let address = rpc_address(&server);
+        let config =
+            format!("auto_config {{ enabled = true intro_token_file = {file:?} server_addresses = [\"{address}\"] }}");
+        let home = adjust(client(&authority, "c.example", &config));
+        AutoConfig { issuer, server, files, home, _authority: authority }
+    }
+}
+
+#[test]
+fn a_restart_does_not_postpone_the_renewal() {
+    let clock = WrongClock::new();
+    let AutoConfig { home, .. } = &AutoConfig::new(|home| clock.rules(home));
+    home.start_alone().end(Signal::SIGINT);
+
+    // The certificate lasts 72 hours.
+    clock.set_ahead(60 * 3600);
+    let _client = home.start_alone();
+    wait_until("it renews", || home.log().matches("received a TLS certificate").count() == 2);
+}
+
 #[test]
 fn auto_config_needs_the_jwt_of_its_node_only_for_the_first_start() {
-    let (authority, issuer) = (Authority::new(), KeyPair::generate_for(&rcgen::PKCS_RSA_SHA256).unwrap());
-    let rules = format!(
-        r#"encrypt = "cg8StVXbQJ0gPvMd9o7yrg=="
-        auto_config {{ authorization {{ enabled = true static {{
-            jwt_validation_pub_keys = [{:?}]
-            claim_mappings {{ sub = "node" }}
-            claim_assertions = ["value.node == \"${{node}}\""]
-        }} }} }}"#,
-        issuer.public_key_pem()
-    );
-    let flags = ["-server", "-bootstrap", "-hcl", &rules, "-hcl", ACLS];
-    let (files, server) = agent("s", &flags, &authority.config("server", STRICT), None);
-    let (file, address) = (files.write("jwt", &jwt(&issuer, "other")), rpc_address(&server));
-    let config =
-        format!("auto_config {{ enabled = true intro_token_file = {file:?} server_addresses = [\"{address}\"] }}");
-    let home = client(&authority, "c.example", &config);
+    let AutoConfig { issuer, files, server, home, .. } = &AutoConfig::new(|home| home);
+    files.write("jwt", &jwt(issuer, "other"));
     let client = home.launch();
     wait_until("another node's JWT is refused", || home.log().contains("Failed JWT claim assertion"));
-    files.write("jwt", &jwt(&issuer, "c.example"));
+    files.write("jwt", &jwt(issuer, "c.example"));
     wait_until("it starts", || home.log().contains("agent running"));
     // This needs the gossip key, the certificate and the token.
-    let node = || get(&server, "/v1/catalog/node/c.example");
+    let node = || get(server, "/v1/catalog/node/c.example");
     wait_until("it registers itself", || node()["Node"]["TaggedAddresses"]["lan"].is_string());
     client.put("/v1/agent/reload", "").header(TOKEN, ROOT).status(200);
     client.get("/v1/agent/self").status(403);
@@ -128,16 +164,15 @@ fn auto_config_needs_the_jwt_of_its_node_only_for_the_first_start() {
     assert_eq!(path.metadata().unwrap().permissions().mode() & 0o077, 0);
 
     files.write("jwt", "expired");
-    client.end(nix::sys::signal::Signal::SIGINT);
-    configure(&server, "consul", json!({"PrivateKeyBits": 384, "LeafCertTTL": "64s", "SkipValidate": true}))
-        .status(200);
-    let (root, client) = (super::active_root(&server), home.start_alone());
+    client.end(Signal::SIGINT);
+    configure(server, "consul", json!({"PrivateKeyBits": 384, "LeafCertTTL": "64s", "SkipValidate": true})).status(200);
+    let (root, client) = (super::active_root(server), home.start_alone());
     wait_until("it renews without the JWT", || trusts(&root, &stored()["Certificate"]));
 
-    client.end(nix::sys::signal::Signal::SIGINT);
+    client.end(Signal::SIGINT);
     let old = stored();
     wait_until("the certificate expires", || !trusts(&root, &old["Certificate"]));
-    files.write("jwt", &jwt(&issuer, "c.example"));
+    files.write("jwt", &jwt(issuer, "c.example"));
     get(&home.start_alone(), "/v1/catalog/nodes");
     assert_eq!(stored()["Config"]["ACL"]["Tokens"], old["Config"]["ACL"]["Tokens"]);
 }
