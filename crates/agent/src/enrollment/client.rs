@@ -1,6 +1,7 @@
 //! The client agent's side of enrollment: it gets the first certificate, and renews it.
 //!
-//! Invariants: an agent whose certificate has expired, or is not valid yet, enrolls again, without a restart.
+//! Invariants: an agent whose certificate has expired, or is not valid yet, enrolls again, without a restart. So does one
+//! that finds no server in gossip after its start. Once it has seen one, a later outage causes no enrollment.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -37,6 +38,11 @@ const FILE: &str = "auto-config.json";
 const UNKNOWN_TRUST_DOMAIN: &str = "unknown";
 /// The shortest time between two renewals.
 const RENEWAL_PAUSE: Duration = Duration::from_secs(1);
+/// How long an agent looks for a server in gossip, before it suspects its stored key and addresses.
+const GOSSIP_PATIENCE: Duration = Duration::from_secs(3);
+const GOSSIP_POLL: Duration = Duration::from_millis(250);
+/// The pause before it asks again, if the servers' settings have not helped.
+const CATCH_UP_PAUSE: Duration = Duration::from_secs(600);
 
 /// What an agent shows to the servers.
 pub enum Credential {
@@ -107,6 +113,12 @@ impl Enrollment {
         let mut basis = Arc::<Roots>::default();
         let mut renewed_at = None;
 
+        if !self.is_auto_encrypt() {
+            tokio::select! {
+                () = server_appears(agent) => {}
+                () = self.catch_up(agent, &reload) => {}
+            }
+        }
         while let Some(leaf) = self.certificate() {
             // The first certificate may be from the data directory. A restart must not postpone its renewal.
             let received = renewed_at.unwrap_or_else(|| GoTime::from_unix(leaf.not_before, 0));
@@ -120,6 +132,30 @@ impl Enrollment {
                 reload().await;
             }
             tokio::time::sleep(RENEWAL_PAUSE).await;
+        }
+    }
+
+    /// Fetches the gossip key and the servers' addresses again, because they may have changed while this agent was off.
+    async fn catch_up<F: Future>(&self, agent: &Agent, reload: impl Fn() -> F) {
+        tokio::time::sleep(GOSSIP_PATIENCE).await;
+        tracing::warn!(target: "agent.auto_config", "no server is in gossip: asking for the current key with the intro token");
+
+        loop {
+            let token = agent.with_own_tokens(|own| own.for_agent().clone());
+            let before = (self.config().acl, self.authorities());
+            retry(|| self.enroll(&token, None)).await;
+            if before != (self.config().acl, self.authorities()) {
+                reload().await;
+            }
+
+            let gossip = self.config().gossip.unwrap_or_default();
+            if agent.adopt_gossip_key(&gossip.encryption.unwrap_or_default().key).await {
+                tracing::info!(target: "agent.auto_config", "the gossip key was rotated: using that of the servers");
+            }
+            if let Err(error) = agent.join(&gossip.retry_join_lan, false).await {
+                tracing::warn!(target: "agent.auto_config", error, "cannot join the servers");
+            }
+            tokio::time::sleep(CATCH_UP_PAUSE).await;
         }
     }
 
@@ -245,6 +281,12 @@ impl Enrollment {
 
     fn file(&self) -> Option<PathBuf> {
         self.settings.agent.data_dir.as_ref().filter(|_| !self.is_auto_encrypt()).map(|dir| dir.join(FILE))
+    }
+}
+
+async fn server_appears(agent: &Agent) {
+    while agent.cluster().servers().and_then(Servers::pick).is_none() {
+        tokio::time::sleep(GOSSIP_POLL).await;
     }
 }
 

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use gossip::coordinate::Coordinate;
 use gossip::delegate::NodeState;
 use gossip::envelope::Envelope;
+use gossip::keyring::{Key, Keyring};
 use gossip::memberlist::{Joined, budget};
 use gossip::serf::consul::{self, LanAdmission, PoolKind, WanAdmission};
 use gossip::serf::member::{Member, MemberStatus};
@@ -77,6 +78,18 @@ struct PendingRequests {
 impl Pool {
     pub(super) fn primary_key(&self) -> Option<acl::Secret> {
         Some(acl::Secret::new(self.shared.envelope.load().keyring.as_ref()?.primary().to_base64()))
+    }
+
+    /// Makes this the only key of this member, unless it is the primary one already. Returns whether it has changed.
+    pub(super) async fn adopt_key(&self, key: Key) -> bool {
+        let adopt = move |serf: &mut Serf, _, out: &mut Vec<Output>| {
+            let differs = serf.keyring().is_some_and(|keyring| *keyring.primary() != key);
+            if differs {
+                serf.replace_keyring(Keyring::new(key), out);
+            }
+            differs
+        };
+        self.shared.handle.run(adopt).await.unwrap_or(false)
     }
 
     /// Takes the keys of another pool of this agent. This one must have no other members.

@@ -167,6 +167,14 @@ impl Agent {
         self.pool(false)?.primary_key()
     }
 
+    /// Replaces this agent's own keys of the LAN pool. Returns whether they have changed.
+    pub(crate) async fn adopt_gossip_key(&self, base64: &str) -> bool {
+        match (self.pool(false), gossip::keyring::Key::from_base64(base64)) {
+            (Some(pool), Ok(key)) => pool.adopt_key(key).await,
+            _ => false,
+        }
+    }
+
     /// Starts gossip. Returns once the sockets are open; joining continues in the background.
     pub async fn start_gossip(&self, settings: GossipSettings) -> Result<(), String> {
         let (told, events) = mpsc::channel(EVENTS_MAX);

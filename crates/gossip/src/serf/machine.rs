@@ -309,6 +309,12 @@ impl Serf {
         asked
     }
 
+    /// Replaces the keys of this member only.
+    pub fn replace_keyring(&mut self, keyring: Keyring, out: &mut Vec<Output>) {
+        self.pool.keyring = Some(keyring.clone());
+        out.push(Output::KeyringChanged { change: KeyringChange(self.pool.next_id()), keyring });
+    }
+
     /// To be called when a changed keyring was written to its file, or could not be.
     pub fn keyring_persisted(
         &mut self,

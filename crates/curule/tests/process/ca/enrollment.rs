@@ -147,6 +147,33 @@ fn a_restart_does_not_postpone_the_renewal() {
 }
 
 #[test]
+fn an_agent_that_has_missed_a_rotation_gets_the_gossip_key_for_a_valid_jwt() {
+    const SECOND_KEY: &str = "pUqJrVyVRj5jsiYEkM/tFQ==";
+    let AutoConfig { issuer, files, server, home, .. } = &AutoConfig::new(|home| home);
+    let is_alive = || {
+        let members = get(server, "/v1/agent/members");
+        members.as_array().unwrap().iter().any(|member| member["Name"] == "c.example" && member["Status"] == 1)
+    };
+    let client = home.start_alone();
+    wait_until("it has joined", is_alive);
+    client.end(Signal::SIGINT);
+    wait_until("it has left", || !is_alive());
+
+    for (step, key) in [("-install", SECOND_KEY), ("-use", SECOND_KEY), ("-remove", FIRST_KEY)] {
+        assert_eq!(run(server, ROOT, &["keyring", step, key]).0, 0);
+    }
+    files.write("jwt", &jwt(issuer, "other"));
+    let _client = home.start_alone();
+    home.logged("Failed JWT claim assertion");
+    assert!(!is_alive());
+
+    files.write("jwt", &jwt(issuer, "c.example"));
+    wait_until("it is back", is_alive);
+    let stored = || std::fs::read_to_string(home.data_dir().join("serf/local.keyring")).unwrap();
+    wait_until("only the new key is stored", || stored().contains(SECOND_KEY) && !stored().contains(FIRST_KEY));
+}
+
+#[test]
 fn auto_config_needs_the_jwt_of_its_node_only_for_the_first_start() {
     let AutoConfig { issuer, files, server, home, .. } = &AutoConfig::new(|home| home);
     files.write("jwt", &jwt(issuer, "other"));
