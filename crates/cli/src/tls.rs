@@ -14,6 +14,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, GeneralSubtree, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, NameConstraints, SanType, SerialNumber, date_time_ymd,
 };
+use wire::time::GoTime;
 
 use crate::file::{PRIVATE, PUBLIC, replace};
 use crate::{Command, Exit, Invocation};
@@ -270,15 +271,30 @@ fn create_certificate(invocation: &mut Invocation<'_>) -> Exit {
         );
     }
     invocation.io.say(format_args!("==> Using {authority_path} and {key_path}"));
-    let pair = wanted.make(&Pair { certificate: authority, key: authority_key })?;
-    save(invocation, &pair, &certificate, &key)
+    let pair = wanted.make(&Pair { certificate: authority.clone(), key: authority_key })?;
+    let expiry = describe_expiry(&pair.certificate, &authority)?;
+    save(invocation, &pair, &certificate, &key)?;
+    invocation.io.say(format_args!("==> {expiry}. Replace it before then; nothing renews it."));
+    Ok(0)
+}
+
+/// A certificate is useless once its authority has expired.
+fn describe_expiry(certificate: &str, authority: &str) -> Result<String, String> {
+    let end = |pem| ca::Certificate::from_pem(pem).map(|read| read.not_after).map_err(|error| error.to_string());
+    let date = |seconds| GoTime::from_unix(seconds, 0);
+
+    let own_end = end(certificate)?;
+    Ok(match end(authority) {
+        Ok(earlier) if earlier < own_end => format!("The certificate expires with its authority, at {}", date(earlier)),
+        _ => format!("The certificate expires at {}", date(own_end)),
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use rcgen::ExtendedKeyUsagePurpose;
 
-    use super::{Authority, Certificate, Pair};
+    use super::{Authority, Certificate, GoTime, Pair, describe_expiry};
     use crate::stand_in::run_in;
 
     fn authority(permitted: &[&str]) -> Pair {
@@ -318,6 +334,17 @@ mod tests {
         let mixed = Pair { certificate: authority(&[]).certificate, key: narrow.key };
         assert!(certificate("server.dc1.consul").make(&mixed).is_err(), "the key is another authority's");
         assert!(Certificate { days: 0, ..certificate("a") }.make(&authority(&[])).is_err());
+    }
+
+    #[test]
+    fn the_earlier_expiry_is_named() {
+        let authority = authority(&[]);
+        let end = |pair: &Pair| GoTime::from_unix(ca::Certificate::from_pem(&pair.certificate).unwrap().not_after, 0);
+        let [short, long] = [9, 11].map(|days| Certificate { days, ..certificate("a") }.make(&authority).unwrap());
+        let describe = |pair: &Pair| describe_expiry(&pair.certificate, &authority.certificate).unwrap();
+
+        assert_eq!(describe(&short), format!("The certificate expires at {}", end(&short)));
+        assert_eq!(describe(&long), format!("The certificate expires with its authority, at {}", end(&authority)));
     }
 
     #[test]

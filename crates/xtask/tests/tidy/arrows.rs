@@ -55,7 +55,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (
         "cli",
         &[
-            "platform", "go", "acl", "backup", "discover", "doctor", "filter", "hcl", "net", "replica", "state",
+            "platform", "go", "acl", "backup", "ca", "discover", "doctor", "filter", "hcl", "net", "replica", "state",
             "wire", "xds",
         ],
     ),
