@@ -1,10 +1,10 @@
-//! The startup banner. Its layout matches Consul's line by line, because scripts parse it.
+//! The startup banner. It has all of Consul's lines, because scripts parse them, and one that names Curule.
 
 use std::fmt::Write as _;
 
 use config::runtime::Runtime;
 
-use crate::{BUILD_DATE, COMPATIBLE_VERSION};
+use crate::{BUILD, BUILD_DATE, COMPATIBLE_VERSION};
 
 /// Consul aligns the names to the right, at this column.
 const COLUMN: usize = 22;
@@ -55,6 +55,9 @@ pub(crate) fn text(runtime: &Runtime, node_id: &str) -> String {
     for (name, value) in rows {
         let _ = writeln!(text, "{name:>COLUMN$}: {value}");
     }
+
+    let api::Build { version, commit } = BUILD;
+    let _ = writeln!(text, "\n==> This is Curule {version} ({commit}), compatible with Consul {COMPATIBLE_VERSION}.");
     text.push_str("\n==> Log data will now stream in as it occurs:\n\n");
     text
 }

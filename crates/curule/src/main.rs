@@ -47,8 +47,8 @@ pub const BUILD: api::Build = api::Build { version: env!("CARGO_PKG_VERSION"), c
 /// The range of supported agent protocols.
 pub const PROTOCOL_MIN: u32 = 2;
 pub const PROTOCOL_MAX: u32 = 3;
-/// The build date. It is fixed, so that builds are reproducible.
-pub const BUILD_DATE: &str = "1970-01-01T00:00:01Z";
+/// The date of the commit, so that builds are reproducible.
+pub const BUILD_DATE: &str = env!("CURULE_DATE");
 
 fn main() -> ExitCode {
     ExitCode::from(programs::run_as_launcher().unwrap_or_else(|| programs::run_main(run)))

@@ -50,6 +50,17 @@ fn the_version_names_the_feature_level() {
 }
 
 #[test]
+fn the_banner_names_the_version_and_its_commit() {
+    let home = Home::dev();
+    let _agent = home.start();
+    let log = home.logged("Log data will now stream");
+    let commit = env!("CURULE_COMMIT");
+
+    assert!(log.contains(&format!("This is Curule {} ({commit})", env!("CARGO_PKG_VERSION"))), "{log}");
+    assert_eq!(log.contains("Build Date: '1970"), commit == "unknown", "{log}");
+}
+
+#[test]
 fn a_server_with_other_data_is_reported() {
     let mut servers = Fixture::servers(3).start_for_faults();
     let follower = (leading(&servers) + 1) % 3;
