@@ -38,6 +38,7 @@ class Network:
         self.loss = 0.0
         self.cut: set[int] = set()
         self.devices: dict[int, int] = {}
+        self.is_done = False
 
     def attach(self, host: int, pid: int) -> None:
         device = os.open("/dev/net/tun", os.O_RDWR)
@@ -50,7 +51,7 @@ class Network:
 
     def carry(self, until: float) -> None:
         queue: list[tuple[float, int, bytes]] = []
-        while (now := time.monotonic()) < until:
+        while (now := time.monotonic()) < until and not self.is_done:
             if queue and queue[0][0] <= now:
                 _, receiver, packet = heapq.heappop(queue)
                 os.write(self.devices[receiver], packet)
@@ -116,7 +117,8 @@ def run(binary: Path, hardship: str, seconds: int, home: str) -> bool:
     network.attach(OWN, os.getpid())
     prefix = SLOW_SYNCS.split() if hardship == "slow-syncs" else []
     servers = [start(binary, home, host, network, prefix) for host in SERVERS]
-    threading.Thread(target=network.carry, args=(time.monotonic() + seconds + 600,), daemon=True).start()
+    carrier = threading.Thread(target=network.carry, args=(time.monotonic() + seconds + 600,), daemon=True)
+    carrier.start()
 
     leader = await_leader()
     before = terms()
@@ -136,7 +138,11 @@ def run(binary: Path, hardship: str, seconds: int, home: str) -> bool:
         results.append(call(leader, "PUT", "kv/key") and call(leader, "GET", "kv/key"))
         time.sleep(0.2)
 
-    elections, failures = max(terms()) - max(before), sum(not result for result in results)
+    elections = max(terms()) - max(before)
+    failures = sum(not result for result in results)
+    network.is_done = True
+    carrier.join()
+
     print(f"{hardship}: {elections} elections in {seconds} s; {failures} of {len(results)} writes and reads have failed")
     return not elections and not failures
 
