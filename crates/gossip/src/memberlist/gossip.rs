@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 
 use super::broadcast::transmit_limit;
-use super::message::{self, Ack, Alive, Packet};
+use super::message::{self, Ack, Alive, Packet, Suspect};
 use super::relay::answer_to;
 use super::rules::{Source, alive_of};
 use super::{Level, Memberlist, Turn, budget, peer_of};
@@ -36,7 +36,8 @@ impl Memberlist {
                 }
                 let payload = turn.delegate.ack_payload();
                 let to = answer_to(ping.source_addr, ping.source_port, ping.source_node, from);
-                self.send(turn, to, Packet::Ack(Ack { seq_no: ping.seq_no, payload }).encode());
+                self.send(turn, to.clone(), Packet::Ack(Ack { seq_no: ping.seq_no, payload }).encode());
+                self.tell_accused(turn, to);
             }
             Packet::IndirectPing(asked) => self.take_indirect_ping(turn, from, asked),
             Packet::Ack(ack) => self.take_ack(turn, &ack),
@@ -45,6 +46,18 @@ impl Memberlist {
             Packet::Alive(alive) => self.take_alive_from(turn, from, alive),
             Packet::Dead(dead) => self.take_dead(turn, dead, None),
             Packet::User(body) => turn.delegate.message(turn.now, &body, turn.outputs),
+        }
+    }
+
+    /// A member that pings us runs. If we take it for suspect or dead, it must hear that to refute it. After a partition,
+    /// the rumor may have ended without reaching it.
+    fn tell_accused<D>(&self, turn: &mut Turn<'_, D>, to: Peer) {
+        let Some(known) = self.roster.get(&to.name).filter(|known| known.node.address == to.address) else { return };
+        if matches!(known.node.state, NodeState::Suspect | NodeState::Dead) {
+            let suspect =
+                Suspect { incarnation: known.incarnation, node: to.name.clone(), from: self.config.name.clone() };
+            let checksum = takes_checksum(&known.node);
+            turn.outputs.push(Output::Packet { to, messages: vec![Packet::Suspect(suspect).encode()], checksum });
         }
     }
 

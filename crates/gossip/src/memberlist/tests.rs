@@ -531,6 +531,28 @@ fn a_suspect_learns_of_it_with_the_ping() {
 }
 
 #[test]
+fn an_accused_member_learns_of_it_with_the_ack() {
+    let mut bench = Bench::new(4);
+    bench.packet(suspect("m1", 1, "m9"));
+    bench.packet(dead("m2", 1, "m9"));
+    bench.packet(dead("m3", 1, "m3"));
+
+    for (number, host, is_told) in [(1, 1, true), (2, 2, true), (2, 9, false), (3, 3, false), (4, 4, false)] {
+        let name = format!("m{number}");
+        let source_addr = Some(address(host).ip());
+        bench.packet(Packet::Ping(Ping {
+            source_addr,
+            source_port: 7946,
+            source_node: name.clone(),
+            ..Ping::default()
+        }));
+
+        let accusation = (name.clone(), vec![suspect(&name, 1, "m0")]);
+        assert_eq!(bench.sent().contains(&accusation), is_told, "{name} at {host}");
+    }
+}
+
+#[test]
 fn bad_health_gives_others_more_time() {
     let mut bench = prober(5);
     bench.packet(suspect("m0", 1, "m1"));
