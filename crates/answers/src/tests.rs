@@ -81,6 +81,7 @@ impl Rig {
             match effect {
                 Effect::End(_, result) => self.ended.push(result.ok()),
                 Effect::Gather(lane) => self.handle(Input::Gathered(lane)),
+                Effect::Correct(job) => self.handle(Input::Corrected(job.run())),
                 Effect::Call(call) => self.calls.push(call),
                 Effect::Cancel(serial) => self.calls.retain(|call| call.serial != serial),
                 Effect::AskExpiry(serial, own) => {
@@ -265,6 +266,29 @@ fn only_the_first_lookup_waits_for_servers_without_a_leader() {
         rig.ended.iter().flatten().count()
     });
     assert_eq!(ended, [0, 2, 3]);
+}
+
+#[test]
+fn a_blocking_query_keeps_its_list_for_the_first_seconds_after_an_outage() {
+    // The rig's responses have no instances.
+    let health = |min_index| {
+        let read = read("web", 0);
+        let question = Question { shape: Shape::Executed, ..Arc::into_inner(read.question).unwrap() };
+        Read { question: Arc::new(question), min_index: Index(min_index), ..read }
+    };
+    let mut rig = Rig::new(1 << 20, 10);
+    for heard in [Heard::Nothing, Heard::Leader] {
+        rig.handle(Input::Probed { heard, outrun: None });
+    }
+
+    rig.begin(health(0));
+    rig.begin(health(1));
+    let ended = [0, 4000, 2000].map(|millis| {
+        rig.pass(millis);
+        (0..2).for_each(|_| rig.reply(|_| true, None));
+        rig.ended.iter().flatten().count()
+    });
+    assert_eq!(ended, [1, 1, 2]);
 }
 
 #[test]

@@ -33,6 +33,8 @@ use crate::{Answers, Digest, ReadId};
 pub(crate) struct Outage {
     reach: reach::Reach,
     probes: reach::Probes,
+    /// Until then, a leader that has just returned may still take running nodes for failed.
+    unsettled_until: Duration,
     /// Each running correction has a copy.
     pub sightings: Arc<Sightings>,
     /// The entries that are being corrected, and their readers.

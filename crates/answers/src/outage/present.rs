@@ -93,11 +93,17 @@ impl Answers {
 
         let nodes = Arc::clone(&view.nodes);
         let is_useless = view.is_void && last_resort.is_none() || answer.found.meta.index < reader.read.min_index;
+        let empties_list = !view.serves && basis.corrects && answer.found.meta.index > reader.read.min_index;
         if let Some(until) = self.await_reports(&nodes, latest) {
             return self.watch(reader, Some(nodes), Some(until));
         }
         if is_useless && basis.kept.is_some() {
             return self.give_up(reader, Some(nodes));
+        }
+
+        // After a partition, the catalog first has all nodes as failed. A blocking query keeps its list until that is over.
+        if empties_list && basis.kept.is_none() && self.now.time < self.outage.unsettled_until.min(reader.deadline) {
+            return self.watch(reader, Some(nodes), Some(reader.deadline.min(self.now.time + PATIENCE)));
         }
 
         self.show(&question, shown, *basis);

@@ -18,6 +18,8 @@ const ELECTION_MAX: Duration = Duration::from_secs(2);
 const RECOVERY: Duration = Duration::from_secs(15);
 /// The same if a node has failed. A restarted leader waits a minute before it removes the nodes that it does not know.
 const LONG_RECOVERY: Duration = Duration::from_secs(90);
+/// The time for gossip to tell a leader which nodes have outlived a partition.
+const SETTLING: Duration = Duration::from_secs(5);
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const PROBE_PAUSE_MIN: Duration = Duration::from_millis(200);
 /// Spreads the probes of a pool, and so its return to the servers: about 500 agents in a second.
@@ -190,6 +192,10 @@ impl Answers {
 
         if self.corrects() && !has_observed {
             Arc::make_mut(&mut self.outage.sightings).doubt(self.now.time + PATIENCE);
+        }
+
+        if was_down && !self.is_down() {
+            self.outage.unsettled_until = self.now.time + SETTLING;
         }
 
         let concerned = self.readers.values().filter(|reader| reader.read.takes_memory());

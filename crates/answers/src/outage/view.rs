@@ -45,6 +45,8 @@ pub struct View {
     pub(super) is_corrected: bool,
     /// It would lack instances, and have none that serves. The response is then left as it was.
     pub(super) is_void: bool,
+    /// The response has an instance that serves.
+    pub(super) serves: bool,
 }
 
 impl Job {
@@ -61,6 +63,7 @@ impl Job {
             content: 0,
             is_corrected: false,
             is_void: false,
+            serves: false,
         });
 
         // The reader reports a response that cannot be decoded.
@@ -91,6 +94,7 @@ impl Job {
         // Instances that are all listed as failing are an answer.
         let has_lost_last = self.serves(&rows) && !self.serves(&corrected);
         view.is_void = corrected.is_empty() || has_lost_last && corrected.len() < rows.len();
+        view.serves = self.serves(if view.is_void { &rows } else { &corrected });
         view.is_corrected = !view.is_void && corrected != rows;
 
         let encoded = RawValue::encode(if view.is_void { &rows } else { &corrected })?;
