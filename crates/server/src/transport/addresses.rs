@@ -2,7 +2,8 @@
 //! updated, and let a server without a configuration reply to its peers.
 //!
 //! Invariants: an address stays while messages arrive from it. So neither outdated gossip nor a copy of a running server
-//! redirects its messages. If two servers have one ID, the one in the raft configuration wins.
+//! redirects its messages. If two servers have one ID, the one in the raft configuration wins, once a majority
+//! answers without both.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -62,12 +63,19 @@ impl PeerAddresses {
     /// Where to reach a server that has this address in the raft configuration.
     pub(crate) fn address(&self, number: u64, configured: &str) -> String {
         let mut all = self.0.lock();
-        let Some(known) = all.get_mut(&number) else { return configured.to_owned() };
+        let Some(known) = all.get(&number) else { return configured.to_owned() };
+        let Some(&(_, claimed_at)) = known.claimant.as_ref().filter(|(address, _)| address == configured) else {
+            return known.address.clone();
+        };
 
-        if let Some((address, at)) = known.claimant.take_if(|(address, _)| address == configured) {
-            *known = Known { address, heard_at: Some(at), claimant: None };
+        // The original lacks what its copy has acknowledged. Its repair needs a majority of the others.
+        let answers = |(other, peer): &(&u64, &Known)| **other != number && peer.heard_at >= Some(claimed_at);
+        if all.iter().filter(answers).count() < all.len() / 2 {
+            return known.address.clone();
         }
-        known.address.clone()
+
+        all.insert(number, Known { address: configured.to_owned(), heard_at: Some(claimed_at), claimant: None });
+        configured.to_owned()
     }
 }
 
@@ -105,5 +113,20 @@ mod tests {
         };
 
         assert_eq!(["copy", "original", "copy"].map(after), ["copy", "original", "original"]);
+    }
+
+    #[test]
+    fn a_copy_stays_while_the_majority_needs_it() {
+        let addresses = PeerAddresses::default();
+        let now = Instant::now();
+        let later = now + SILENCE_MAX / 10;
+
+        addresses.hear(2, "lost leader", now);
+        addresses.hear(1, "copy", now);
+        addresses.hear(1, "original", later);
+        assert_eq!(addresses.address(1, "original"), "copy");
+
+        addresses.hear(2, "lost leader", later);
+        assert_eq!(addresses.address(1, "original"), "original");
     }
 }
