@@ -49,11 +49,11 @@ impl Memberlist {
         }
     }
 
-    /// A member that pings us runs. If we take it for suspect or dead, it must hear that to refute it. After a partition,
-    /// the rumor may have ended without reaching it.
+    /// A member that pings us runs. If we take it for dead, it must hear that to refute it. After a partition, the
+    /// rumor may have ended without reaching it. A suspect hears it with our own pings.
     fn tell_accused<D>(&self, turn: &mut Turn<'_, D>, to: Peer) {
         let Some(known) = self.roster.get(&to.name).filter(|known| known.node.address == to.address) else { return };
-        if matches!(known.node.state, NodeState::Suspect | NodeState::Dead) {
+        if known.node.state == NodeState::Dead {
             let suspect =
                 Suspect { incarnation: known.incarnation, node: to.name.clone(), from: self.config.name.clone() };
             let checksum = takes_checksum(&known.node);

@@ -537,7 +537,7 @@ fn an_accused_member_learns_of_it_with_the_ack() {
     bench.packet(dead("m2", 1, "m9"));
     bench.packet(dead("m3", 1, "m3"));
 
-    for (number, host, is_told) in [(1, 1, true), (2, 2, true), (2, 9, false), (3, 3, false), (4, 4, false)] {
+    for (number, host, is_told) in [(1, 1, false), (2, 2, true), (2, 9, false), (3, 3, false), (4, 4, false)] {
         let name = format!("m{number}");
         let source_addr = Some(address(host).ip());
         bench.packet(Packet::Ping(Ping {
