@@ -40,6 +40,7 @@ impl Migrating {
             Box::new(Unconnected),
         );
         let mut server = Migrating(opened.expect("an empty store can be opened").0);
+        server.0.set_tasks(replica::leader::Settings { awaits_migration: true, ..Default::default() });
         server.apply(codec::encode(&Level::MIGRATION.command()).expect("a level can be encoded"));
         server.apply(Step::Begin { version: Version::ASSUMED, bridge: self::server("bridge") }.encode());
         server

@@ -61,7 +61,9 @@ fn open(disk: &Disk) -> Replica {
         asks_first: false,
     };
     let opened = Replica::open(disk.open(), settings, Moment(0), Box::new(NoProbe), Box::new(Unconnected));
-    opened.expect("the simulated disk has no faults").0
+    let mut replica = opened.expect("the simulated disk has no faults").0;
+    replica.set_tasks(replica::leader::Settings { awaits_migration: true, ..Default::default() });
+    replica
 }
 
 impl Servers {
