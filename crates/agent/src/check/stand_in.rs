@@ -6,6 +6,7 @@ use bytes::Bytes;
 use http::Response;
 use prost::Message;
 use rustls::pki_types::PrivateKeyDer;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
@@ -66,12 +67,14 @@ pub(super) async fn tls(names: &[&str]) -> Tls {
     let made = rcgen::generate_simple_self_signed(names).unwrap();
     let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).unwrap();
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    // `with_single_cert` would parse the certificate, and refuse a large one.
+    let key = provider.key_provider.load_private_key(key).unwrap();
+    let certified = SingleCertAndKey::from(CertifiedKey::new(vec![made.cert.der().clone()], key));
     let config = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()
-        .with_single_cert(vec![made.cert.der().clone()], key)
-        .unwrap();
+        .with_cert_resolver(Arc::new(certified));
     let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
     let (listener, port) = listen().await;
     tokio::spawn(async move {
