@@ -11,7 +11,7 @@ use crate::fixture::{Fixture, leading};
 use crate::harness::{Home, wait_until};
 
 fn listen(host: u8, port: u16) -> TcpListener {
-    TcpListener::bind((Ipv4Addr::new(127, 0, 0, host), port)).unwrap()
+    TcpListener::bind((Ipv4Addr::new(127, 0, 0, host), port)).expect("the port is free")
 }
 
 fn register(agent: &Agent, id: &str, mut check: conformance::Value) {
@@ -22,7 +22,7 @@ fn register(agent: &Agent, id: &str, mut check: conformance::Value) {
 }
 
 fn status(agent: &Agent, id: &str) -> String {
-    agent.get("/v1/agent/checks").json()[id]["Status"].as_str().unwrap().to_owned()
+    agent.get("/v1/agent/checks").json()[id]["Status"].as_str().expect("the check is there").to_owned()
 }
 
 #[track_caller]
