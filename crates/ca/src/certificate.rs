@@ -99,6 +99,12 @@ impl Certificate {
         colon_hex(&self.key_id)
     }
 
+    /// The SHA-256 of the public key. Unlike [`Certificate::key_id`], the issuer cannot choose it.
+    #[must_use]
+    pub fn key_digest(&self) -> Vec<u8> {
+        self.key.id()
+    }
+
     #[must_use]
     pub fn key_kind(&self) -> KeyKind {
         self.key.kind

@@ -49,8 +49,13 @@ impl Issuer {
 
     /// Creates a self-signed root.
     pub fn new_root(key: PrivateKey, id: &SpiffeId, common_name: &str, terms: Terms) -> Result<Self, Error> {
+        Issuer::new_root_for(key, &Names::of(id), common_name, terms)
+    }
+
+    /// The same outside of the mesh, where names are no SPIFFE IDs.
+    pub fn new_root_for(key: PrivateKey, names: &Names, common_name: &str, terms: Terms) -> Result<Self, Error> {
         let (subject, key_id) = (&der::name(common_name), &key.public.id());
-        let holder = Holder { role: Role::Root, subject, key: &key.public, key_id, names: &Names::of(id) };
+        let holder = Holder { role: Role::Root, subject, key: &key.public, key_id, names };
         let root = Unsigned {
             holder,
             serial: terms.serial,
@@ -69,6 +74,12 @@ impl Issuer {
     /// A certificate for both ends of a TLS connection, with the names of the request.
     pub fn sign_leaf(&self, csr: &Csr, terms: Terms) -> Result<Certificate, Error> {
         let Csr { key, names, .. } = csr;
+        self.sign(Holder { role: Role::Leaf, subject: der::EMPTY_NAME, key, key_id: &key.id(), names }, terms)
+    }
+
+    /// The same for the key of another certificate. The caller has seen the proof that its holder has that key.
+    pub fn sign_key_of(&self, shown: &Certificate, names: &Names, terms: Terms) -> Result<Certificate, Error> {
+        let key = &shown.key;
         self.sign(Holder { role: Role::Leaf, subject: der::EMPTY_NAME, key, key_id: &key.id(), names }, terms)
     }
 

@@ -58,6 +58,12 @@ impl PrivateKey {
         &self.pem
     }
 
+    /// The SHA-256 of the public key.
+    #[must_use]
+    pub fn public_digest(&self) -> Vec<u8> {
+        self.public.id()
+    }
+
     /// Whether the certificate is for this key.
     #[must_use]
     pub fn belongs_to(&self, certificate: &crate::Certificate) -> bool {
