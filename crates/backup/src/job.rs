@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use wire::time::GoTime;
 
 use crate::archive::Pieces;
@@ -23,6 +24,7 @@ pub struct Job {
     started: Instant,
     /// Others read the status while the job runs.
     scheduler: Mutex<Scheduler>,
+    hurried: Notify,
 }
 
 impl Job {
@@ -30,7 +32,12 @@ impl Job {
     #[must_use]
     pub fn new(target: Target, interval: Duration) -> Self {
         let scheduler = Mutex::new(Scheduler::new(target.rules(interval)));
-        Job { target, is_once: interval.is_zero(), started: Instant::now(), scheduler }
+        Job { target, is_once: interval.is_zero(), started: Instant::now(), scheduler, hurried: Notify::new() }
+    }
+
+    /// Makes the next backup due at once.
+    pub fn hurry(&self) {
+        self.hurried.notify_one();
     }
 
     #[must_use]
@@ -55,7 +62,9 @@ impl Job {
                 Step::Wait { span, holds_archive } => {
                     draft = draft.filter(|_| holds_archive);
                     report(Event::Resting);
-                    tokio::time::sleep(span).await;
+                    if tokio::time::timeout(span, self.hurried.notified()).await.is_ok() {
+                        self.scheduler.lock().hurry(self.started.elapsed());
+                    }
                     continue;
                 }
                 Step::Identify => {

@@ -193,6 +193,11 @@ impl Scheduler {
         self.took_over = uptime;
     }
 
+    /// Makes the next backup due.
+    pub(crate) fn hurry(&mut self, uptime: Duration) {
+        self.due = self.due.min(uptime);
+    }
+
     pub(crate) fn status(&self, uptime: Duration) -> Status {
         let (last, age) = match (&self.phase, &self.last) {
             // Another leader may have made the newer backups.
