@@ -42,6 +42,7 @@ class Workload:
             self.config_entry: 16, self.intention: 6, self.acl: 9, self.legacy_token: 2, self.query: 3,
             self.autopilot: 1, self.coordinate: 1, self.manual_ips: 1, self.authority: 1, self.feature_gate: 0.3,
             self.peering: 20 if self.peer else 0, self.key_with_ttl: 5, self.key_history: 5,
+            self.expel: 0.3,
         }
         self.dice.choices(list(weights), list(weights.values()))[0]()
 
@@ -285,6 +286,10 @@ class Workload:
     def feature_gate(self) -> None:
         for gate in self.agent.get("operator/features") or []:
             self.agent.put(f"operator/feature/{gate['Name']}", {"Enabled": self.pick(True, False)})
+
+    def expel(self) -> None:
+        """Releases below feature level 11 have no such route."""
+        self.agent.send("POST", "operator/cluster/expel", {"Node": f"{self.dice.randrange(8):08x}-0000-4000-8000-000000000000"})
 
     def peering(self) -> None:
         """Changes a peering, or what the peer exports."""

@@ -66,7 +66,13 @@ fn open(
     discovery: Arc<Discovery>,
     request: Request<Streaming<DeltaDiscoveryRequest>>,
 ) -> Messages<DeltaDiscoveryResponse> {
-    let (token, requests) = (cluster::rpc::grpc::token(&request), request.into_inner());
+    let caller = request.extensions().get::<Option<std::net::IpAddr>>().copied().flatten();
+    let mut token = cluster::rpc::grpc::token(&request);
+    if token.is_empty() && discovery.agent.withholds_default_token(caller) {
+        token = acl::Secret::new(state::acl::ANONYMOUS_SECRET);
+    }
+
+    let requests = request.into_inner();
     let (responses, mut queue) = mpsc::channel(QUEUED_MAX);
     tokio::spawn(async move {
         let Ok(last) = responses.reserve().await else { return };

@@ -89,6 +89,7 @@ impl Agent {
             ConsulEvent::Foreign if told.name == crate::deregistration::EVENT => {
                 return self.take_ticket(&told.payload);
             }
+            ConsulEvent::Foreign if told.name == crate::member::HINT => return self.take_key_hint(&told.payload),
             // As after a server's return, the agents spread their comparisons over some seconds.
             ConsulEvent::Foreign if told.name == crate::sync::RESTORED => return self.shared.server_up.notify_one(),
             ConsulEvent::Unknown | ConsulEvent::Foreign => return,

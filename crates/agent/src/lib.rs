@@ -22,6 +22,7 @@ pub mod exec;
 pub mod file_names;
 mod following;
 pub mod logbook;
+pub mod member;
 mod membership;
 mod migration;
 mod operator;
@@ -101,6 +102,8 @@ struct Shared {
     /// The members of the WAN pool that refuse connections, in datacenters with two sides.
     stopped_remote_servers: Mutex<BTreeSet<String>>,
     answers_file: outage::AnswersFile,
+    /// Set in a managed cluster.
+    membership: OnceLock<Arc<member::Membership>>,
     /// Set once gossip has started.
     pools: OnceLock<Arc<Pools>>,
     /// Notified when a member joins, leaves or changes.
@@ -151,6 +154,7 @@ impl Agent {
             confirmed: Mutex::default(),
             stopped_remote_servers: Mutex::default(),
             answers_file: outage::AnswersFile::default(),
+            membership: OnceLock::new(),
             pools: OnceLock::new(),
             servers_changed: Notify::new(),
             server_up: Notify::new(),

@@ -5,7 +5,7 @@
 //!
 //! Not here: what the members mean for the catalog and for raft, which the leader's tasks decide.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -27,6 +27,8 @@ pub(crate) struct Reporter {
     /// The members that were reported last.
     told: Option<Arc<Vec<Member>>>,
     was_migrating: bool,
+    /// The node ids of expelled hosts. They are reported as having left, whatever gossip says.
+    expelled: BTreeSet<String>,
     /// What servers outside of raft's configuration have answered, by node id, and when they were asked.
     admissions: BTreeMap<String, (Admission, Instant)>,
     asking: JoinSet<(String, Admission)>,
@@ -39,8 +41,17 @@ impl Reporter {
         if std::mem::replace(&mut self.was_migrating, is_migrating) != is_migrating {
             self.told = None;
         }
-        let newcomers =
-            || own_servers(members, is_migrating).filter(|server| position.configuration.peer(&server.id).is_none());
+        let state = server.state();
+        let expelled: BTreeSet<_> = state.expelled_members().map(|gone| gone.node_id.clone()).collect();
+        if expelled != self.expelled {
+            self.expelled.clone_from(&expelled);
+            self.told = None;
+        }
+        let is_expelled = |id: &str| !id.is_empty() && expelled.contains(&id.to_ascii_lowercase());
+
+        let is_new =
+            |server: &consul::Server| position.configuration.peer(&server.id).is_none() && !is_expelled(&server.id);
+        let newcomers = || own_servers(members, is_migrating).filter(is_new);
         self.admissions.retain(|id, _| newcomers().any(|server| server.id == *id));
         for newcomer in newcomers().filter(|_| position.leads_raft()) {
             let now = Instant::now();
@@ -60,8 +71,11 @@ impl Reporter {
         if self.told.as_ref().is_some_and(|told| Arc::ptr_eq(told, members)) {
             return;
         }
-        let translated =
+        let mut translated: Vec<_> =
             members.iter().filter_map(|member| translate(member, &self.admissions, is_migrating)).collect();
+        for member in translated.iter_mut().filter(|member| is_expelled(&member.id)) {
+            member.status = Status::Left;
+        }
         // If this fails, it is repeated at the next call.
         if server.set_members(translated).is_ok() {
             self.told = Some(Arc::clone(members));

@@ -44,6 +44,7 @@ impl Agent {
         local_only: bool,
         may: &Arc<dyn Authorizer>,
     ) -> Result<Vec<KeyringResponse>, Error> {
+        self.refuse_if_managed(&operation)?;
         let cluster = self.cluster();
         // While Consul leads a migration, only its servers are sure to be in the WAN pool.
         let is_server = if local_only { cluster.server() } else { cluster.answering_server() }.is_some();
@@ -64,6 +65,13 @@ impl Agent {
         }
         let answered: KeyringResponses = cluster.ask(&KEYRING, &asked, may).await?;
         Ok(answered.responses)
+    }
+
+    fn refuse_if_managed(&self, operation: &KeyringOperation) -> Result<(), state::Error> {
+        if self.is_managed() && *operation != KeyringOperation::List {
+            return Err(state::Error::invalid("this cluster manages its gossip keys: use `curule cluster rotate`"));
+        }
+        Ok(())
     }
 
     /// Runs the operation on the LAN pool of every other datacenter and appends the results. An unreachable datacenter
@@ -100,6 +108,7 @@ pub(crate) async fn answer_keyring(agent: Agent, call: Call) -> Result<KeyringRe
         "remove" => KeyringOperation::Remove(key),
         unknown => return Err(Error::Other(format!("unrecognized keyring operation: {unknown}"))),
     };
+    agent.refuse_if_managed(&operation)?;
     let responses = if forwarded {
         agent.keyring(operation, relay_factor, true).await
     } else {

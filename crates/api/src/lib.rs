@@ -20,6 +20,7 @@ pub mod health;
 pub mod http;
 pub mod intention;
 pub mod kv;
+pub mod member;
 pub mod migration;
 pub mod operator;
 pub mod peering;
@@ -93,6 +94,7 @@ pub fn routes() -> Vec<Route> {
         health::http::routes(),
         intention::http::routes(),
         kv::http::routes(),
+        member::http::routes(),
         migration::http::routes(),
         operator::http::routes(),
         peering::http::routes(),
@@ -140,6 +142,16 @@ impl Api {
     pub fn resolve_for(&self, datacenter: &str, token: &str) -> Caller {
         let (cluster, may) = self.cluster.forward_to(datacenter, &self.secret(token));
         Caller { token: token.to_owned(), may, elsewhere: Some(Box::new(cluster)) }
+    }
+
+    /// The token of a request. Without one, a caller on another host may have to stay anonymous.
+    fn token_of<'a>(&self, req: &'a http::Request) -> &'a str {
+        match http::token(req) {
+            "" if self.agent.withholds_default_token(req.remote.map(|remote| remote.ip())) => {
+                state::acl::ANONYMOUS_SECRET
+            }
+            token => token,
+        }
     }
 
     /// Compat: a request without a token uses the agent's default token, if it has one.

@@ -29,6 +29,7 @@ const TABLE: Table = &[
     crate::kv::history::COMMANDS,
     crate::kv::retention::COMMANDS,
     crate::lock::command::COMMANDS,
+    crate::member::COMMANDS,
     crate::operator::COMMANDS,
     crate::peering::COMMANDS,
     crate::snapshot::COMMANDS,

@@ -12,7 +12,7 @@ pub(crate) const PUBLIC: u32 = 0o666;
 pub(crate) const PRIVATE: u32 = 0o600;
 
 /// Replaces a file atomically, so that readers see either the old or the new content. Creates its directory if needed.
-pub(crate) fn replace(path: &Path, bytes: &[u8], mode: u32) -> Result<(), String> {
+pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> Result<(), String> {
     let told = |what: &str, path: &Path, error: io::Error| format!("{what} {}: {}", path.display(), reason(&error));
     if let Some(directory) = path.parent() {
         fs::create_dir_all(directory).map_err(|error| told("mkdir", directory, error))?;

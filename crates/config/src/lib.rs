@@ -23,6 +23,7 @@ mod deprecated;
 mod error;
 pub mod flags;
 pub mod host;
+mod member;
 pub mod reference;
 pub mod reload;
 pub mod resolve;

@@ -35,6 +35,7 @@ pub(crate) fn validate(
     warnings: &mut Vec<String>,
 ) -> Result<(), Error> {
     identity(runtime, warnings)?;
+    crate::member::validate(runtime)?;
     addresses(runtime)?;
     servers(runtime)?;
     values(runtime)?;

@@ -30,8 +30,8 @@ use crate::pid_file::PidFile;
 use crate::role::Role;
 use crate::systemd::Systemd;
 use crate::{
-    COMPATIBLE_VERSION, auto_reload, banner, data_lock, definitions, initial_config, node_id, rate_limits, settings,
-    usage, watches,
+    COMPATIBLE_VERSION, auto_reload, banner, data_lock, definitions, initial_config, member, node_id, rate_limits,
+    settings, usage, watches,
 };
 
 /// How long readiness waits for the join. By default, systemd stops a unit that is not ready after 90 s.
@@ -183,10 +183,13 @@ impl Running {
             prepared;
         let pid_file = PidFile::create(&runtime.pid_file)?;
         let data_lock = settings::data_dir(&runtime).filter(|_| !runtime.server).and_then(|dir| data_lock::take(&dir));
-        if runtime.is_enrolled() {
+        if runtime.is_enrolled() || runtime.is_managed() {
             identities.enroll(&runtime, &node_id).await?;
             runtime = load_again(&arguments, &identities)?.runtime;
             identities.reload(&runtime)?;
+        }
+        if let Some((_, stored)) = &identities.member {
+            member::check(&runtime, &node_id, &stored.grant)?;
         }
         let watches = watches::compile(&runtime)?;
         let tasks = initial_config::compile(&runtime, &node_id)?;
@@ -202,6 +205,13 @@ impl Running {
             let (agent, orders) = (role.agent().clone(), orders.reloads.clone());
             tokio::spawn(
                 async move { enrollment.keep_renewed(&agent, || order(&orders, ControlCommand::Reload)).await },
+            );
+        }
+        if let Some((membership, _)) = identities.member.clone() {
+            let agent = role.agent().clone();
+            let orders = orders.reloads.clone();
+            tokio::spawn(
+                async move { membership.keep_current(&agent, || order(&orders, ControlCommand::Reload)).await },
             );
         }
 
@@ -433,10 +443,14 @@ fn load_again(arguments: &[String], identities: &Identities) -> Result<Loaded, S
     let flags = Flags::parse(arguments).map_err(|error| error.to_string())?;
     let granted = identities.enrollment.as_ref().map(|enrollment| enrollment.config());
     let checks_name = granted.iter().flat_map(|config| &config.tls).any(|tls| tls.verify_server_hostname);
-    let loaded = config::load_here_over(granted.map(crate::enrollment::source), flags);
+    let of_member = identities.member.as_ref().map(|(own, at_start)| member::source(at_start, &own.stored().grant));
+    let loaded = config::load_here_over(granted.map(crate::enrollment::source).or(of_member), flags);
     let mut loaded = definitions::checked(loaded.map_err(|error| error.to_string())?)?;
     // The agent's own files cannot turn this off.
     loaded.runtime.tls.internal_rpc.verify_server_hostname |= checks_name;
+    if let Some((_, at_start)) = &identities.member {
+        loaded.runtime.encrypt.key = at_start.grant.gossip.primary.clone();
+    }
     Ok(loaded)
 }
 

@@ -40,7 +40,7 @@ pub(crate) fn text(runtime: &Runtime, node_id: &str) -> String {
             "Cluster Addr",
             format!("{} (LAN: {}, WAN: {})", addresses.advertise_lan, ports.serf_lan, port(ports.serf_wan)),
         ),
-        ("Gossip Encryption", (!runtime.encrypt.key.is_empty()).to_string()),
+        ("Gossip Encryption", (!runtime.encrypt.key.is_empty() || runtime.is_managed()).to_string()),
         (
             "Auto-Encrypt-TLS",
             ["auto_encrypt.tls", "auto_encrypt.allow_tls"]

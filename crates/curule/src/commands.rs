@@ -2,7 +2,8 @@
 
 use cli::commands::Table;
 
-pub(crate) const ADDED: Table = &[crate::exec_command::COMMANDS, migrate::COMMANDS, proxy::COMMANDS];
+pub(crate) const ADDED: Table =
+    &[crate::exec_command::COMMANDS, crate::member::COMMANDS, migrate::COMMANDS, proxy::COMMANDS];
 
 #[cfg(test)]
 mod tests {

@@ -75,7 +75,8 @@ pub(crate) fn faults(runtime: &Runtime) -> Vec<String> {
     let faults = [
         require_features(runtime),
         https(runtime, &Part::None).map(drop),
-        internal_rpc(runtime, &Part::None).map(drop),
+        internal_rpc(runtime, &if runtime.is_managed() { Part::Member(Default::default()) } else { Part::None })
+            .map(drop),
         grpc(runtime, &Part::None).map(drop),
         log,
     ];

@@ -3,13 +3,15 @@
 use std::sync::Arc;
 
 use agent::enrollment::Enrollment;
+use agent::member::{Membership, Stored};
 use config::runtime::Runtime;
 use net::grpc::server::Acceptors;
 use net::tls::enrolled::{IssuedIdentity, MeshRoots, Part};
+use net::tls::members::Members;
 use net::tls::rpc::Policy;
 use net::tls::server::Acceptor;
 
-use crate::{enrollment, files};
+use crate::{enrollment, files, member};
 
 pub(crate) struct Identities {
     /// `None` without a certificate.
@@ -20,11 +22,15 @@ pub(crate) struct Identities {
     pub internal_rpc: Policy,
     /// Set once this agent has its certificate from the servers.
     pub enrollment: Option<Arc<Enrollment>>,
+    /// The same in a managed cluster, with what was stored at the start.
+    pub member: Option<(Arc<Membership>, Arc<Stored>)>,
 }
 
 impl Identities {
     pub(crate) fn load(runtime: &Runtime) -> Result<Self, String> {
-        let part = if runtime.is_enrolled() {
+        let part = if runtime.is_managed() {
+            Part::Member(Members::default())
+        } else if runtime.is_enrolled() {
             Part::Client { identity: IssuedIdentity::default(), authorities: String::new() }
         } else if runtime.enrolls_agents() {
             Part::Server(MeshRoots::default())
@@ -34,6 +40,7 @@ impl Identities {
         let shown_to_peers = IssuedIdentity::default();
         Ok(Identities {
             enrollment: None,
+            member: None,
             https: files::https(runtime, &part)?,
             internal_rpc: files::internal_rpc(runtime, &part)?,
             grpc: Acceptors {
@@ -46,9 +53,17 @@ impl Identities {
 
     /// Gets a certificate from the servers, if the configuration says so.
     pub(crate) async fn enroll(&mut self, runtime: &Runtime, node_id: &str) -> Result<(), String> {
-        if let Part::Client { identity, .. } = self.internal_rpc.part() {
-            let obtain = enrollment::obtain(runtime, node_id, self.internal_rpc.clone(), identity);
-            self.enrollment = Some(Arc::new(Box::pin(obtain).await?));
+        match self.internal_rpc.part() {
+            Part::Client { identity, .. } => {
+                let obtain = enrollment::obtain(runtime, node_id, self.internal_rpc.clone(), identity);
+                self.enrollment = Some(Arc::new(Box::pin(obtain).await?));
+            }
+            Part::Member(tls) => {
+                let membership = Arc::new(Box::pin(member::open(runtime, node_id, tls)).await?);
+                let at_start = membership.stored();
+                self.member = Some((membership, at_start));
+            }
+            Part::Server(_) | Part::None => {}
         }
         Ok(())
     }

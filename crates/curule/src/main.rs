@@ -21,6 +21,7 @@ mod inherited;
 mod initial_config;
 mod last_seen;
 mod listeners;
+mod member;
 mod monitoring;
 mod node_id;
 mod orders;

@@ -45,7 +45,7 @@ impl Monitoring {
         let is_metered = runtime.merged.bool("telemetry.certificate.enabled") == Some(true);
         let issued = match identities.internal_rpc.part() {
             Part::Client { identity, .. } => identity,
-            Part::Server(_) | Part::None => identities.shown_to_peers.clone(),
+            Part::Server(_) | Part::Member(_) | Part::None => identities.shown_to_peers.clone(),
         };
         let meter = is_metered.then(|| certificate_meter(runtime));
         tasks.spawn(report_certificates(agent.clone(), meter, tls_sections(runtime), issued));

@@ -75,7 +75,7 @@ impl Role {
         if runtime.server {
             Self::server(&*as_imported(runtime)?, node_id, tasks, identities, client).await
         } else {
-            Self::client(runtime, node_id, client).await
+            Self::client(runtime, node_id, identities, client).await
         }
     }
 
@@ -104,7 +104,7 @@ impl Role {
         let server = features.server.clone();
         let cluster = Cluster::local(&features);
         rate_limits::apply(runtime, &cluster);
-        let agent = Agent::start(settings::agent(runtime, node_id), settings::reloadable(runtime), cluster)?;
+        let agent = start_agent(runtime, node_id, identities, cluster)?;
         tokio::spawn(agent.clone().run_server_tasks(Arc::clone(&features)));
         let enrollment = crate::enrollment::registrar(runtime, agent.clone(), tls.clone())?.start();
         let stop = CancellationToken::new();
@@ -129,12 +129,17 @@ impl Role {
     }
 
     /// Starts a client: its pool, and the servers that it finds there.
-    async fn client(runtime: &Runtime, node_id: &str, client: RpcClient) -> Result<Self, String> {
+    async fn client(
+        runtime: &Runtime,
+        node_id: &str,
+        identities: &Identities,
+        client: RpcClient,
+    ) -> Result<Self, String> {
         let servers = Servers::default();
         let cluster =
             Cluster::remote(client, servers.clone(), settings::lookups(runtime)?, settings::offline_reads(runtime));
         rate_limits::apply(runtime, &cluster);
-        let agent = Agent::start(settings::agent(runtime, node_id), settings::reloadable(runtime), cluster)?;
+        let agent = start_agent(runtime, node_id, identities, cluster)?;
         let gossip = settings::gossip(runtime, node_id, None);
         let outage = settings::outage(runtime, &gossip.lan.join);
         let joins_several = gossip.lan.join.addresses.len() > 1;
@@ -178,6 +183,14 @@ impl Role {
             audit.flush().await;
         }
     }
+}
+
+fn start_agent(runtime: &Runtime, node_id: &str, identities: &Identities, cluster: Cluster) -> Result<Agent, String> {
+    let agent = Agent::start(settings::agent(runtime, node_id), settings::reloadable(runtime), cluster)?;
+    if let Some((membership, _)) = &identities.member {
+        agent.set_membership(Arc::clone(membership));
+    }
+    Ok(agent)
 }
 
 /// Opens the RPC port to clients and other servers.

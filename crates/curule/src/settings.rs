@@ -329,7 +329,7 @@ pub(crate) fn gossip(runtime: &Runtime, node_id: &str, gateways: Option<Arc<Gate
         gateways: None,
     };
     let wan = match (addresses.serf_wan_bind, addresses.serf_wan_advertise) {
-        (Some(bind), Some(advertise)) if runtime.server => {
+        (Some(bind), Some(advertise)) if runtime.server && !runtime.is_managed() => {
             let name = consul::wan_name(&runtime.node_name, &runtime.datacenter);
             let wan = memberlist::Config::wan(&name, advertise);
             Some(agent::PoolSettings {

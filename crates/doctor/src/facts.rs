@@ -115,6 +115,8 @@ pub struct Process {
     pub late_probes: u32,
     /// Describes the live agents that have the name of another member, or this one's node ID.
     pub doubles: Vec<String>,
+    /// Why this member of a managed cluster cannot fetch its certificate and keys; empty if it can.
+    pub renewal_fault: String,
     /// A client agent answers discovery reads from its memory.
     pub answers_offline: bool,
     pub check_runs: CheckRuns,
@@ -207,6 +209,18 @@ pub struct LeaderFacts {
     pub gateways: Gateways,
     pub unattended_checks: UnattendedChecks,
     pub unsynced_agents: UnsyncedAgents,
+    pub members: Members,
+}
+
+/// The members of a managed cluster.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Members {
+    /// How many run without having renewed their certificates in time, and some that the caller may read.
+    pub overdue: usize,
+    pub overdue_names: Vec<String>,
+    /// The groups whose last invitation ends soon, and when.
+    pub ending_groups: std::collections::BTreeMap<String, i64>,
 }
 
 /// The agents that gossip, but cannot bring the catalog up to date.

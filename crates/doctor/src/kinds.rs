@@ -83,6 +83,9 @@ pub const ALL: &[&Kind] = &[
     &CLIENTS_FAILED,
     &CLIENTS_REPORT,
     &AGENTS_NOT_SYNCED,
+    &RENEWAL_FAILED,
+    &RENEWAL_OVERDUE,
+    &INVITATION_ENDING,
     &VERSIONS_DIFFER,
     &FEATURE_LEVEL_HELD,
     &BACKUP_FAILED,
@@ -518,6 +521,34 @@ pub(crate) const CLIENTS_REPORT: Kind = Kind {
     remedy: "Run doctor against one of these agents for the cause and the remedy.",
     manual: "docs/operate/doctor.md#client-agents",
     is_logged_elsewhere: true,
+};
+
+pub(crate) const RENEWAL_FAILED: Kind = Kind {
+    code: "renewal_failed",
+    severity: Warning,
+    summary: "A member cannot fetch its certificate and keys",
+    remedy: "Open port 8300 of the servers for this host. If it was expelled or is not listed, it needs an invitation.",
+    manual: "docs/cluster/members.md#certificates-and-keys",
+    is_logged_elsewhere: true,
+};
+
+pub(crate) const RENEWAL_OVERDUE: Kind = Kind {
+    code: "renewal_overdue",
+    severity: Warning,
+    summary: "Running members have not renewed their certificates",
+    remedy: "Open port 8300 of the servers for these hosts, and check their clocks. Their logs have the reason.",
+    manual: "docs/cluster/members.md#certificates-and-keys",
+    is_logged_elsewhere: false,
+};
+
+pub(crate) const INVITATION_ENDING: Kind = Kind {
+    code: "invitation_ending",
+    severity: Warning,
+    summary: "The invitation of a group ends",
+    remedy: "Make a new one with `curule cluster invite -group`, and put it into the image. If the group is to get no \
+             more hosts, revoke the old one.",
+    manual: "docs/cluster/members.md#autoscaling",
+    is_logged_elsewhere: false,
 };
 
 pub(crate) const AGENTS_NOT_SYNCED: Kind = Kind {

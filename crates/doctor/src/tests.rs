@@ -293,6 +293,13 @@ fn external_checks_without_an_agent_are_reported() {
 }
 
 #[test]
+fn renewals_and_the_invitations_of_groups_are_watched() {
+    check("renewal_overdue", |facts| leader(facts).members.overdue = 1);
+    check("invitation_ending", |facts| leader(facts).members.ending_groups.extend([("web".to_owned(), 1)]));
+    check("renewal_failed@c1", |facts| facts.client.as_mut().unwrap().process.renewal_fault = "expelled".into());
+}
+
+#[test]
 fn one_short_pause_does_not_count_as_late_checks() {
     for (all, late, without_files, expected) in
         [(9, 9, 0, ""), (1000, 100, 0, ""), (1000, 250, 0, "checks_late@c1"), (1000, 1, 1, "checks_late@c1")]

@@ -11,6 +11,7 @@ mod connector;
 pub mod enrolled;
 mod error;
 mod identity;
+pub mod members;
 pub mod mesh;
 mod p521;
 pub mod rpc;

@@ -14,6 +14,7 @@ use state::config_entry::{ConfigEntryRequest, Entry, KINDS, Op};
 use state::federation_state::FederationStateRequest;
 use state::kv::extension::Extension;
 use state::kv::{EntryRecord, Key};
+use state::member::MemberRecord;
 use state::peering::PeeringCommand;
 use state::snapshot::{Foreign, Record, Restore};
 use state::tombstone::Tombstone;
@@ -46,7 +47,9 @@ pub(crate) const MIGRATION: MessageType = MessageType::new(126).expect("the high
 const KEY_EXPIRY: MessageType = MessageType::new(119).expect("the highest bit is not set");
 /// Curule's entry about the history of keys.
 const KEY_HISTORY: MessageType = MessageType::new(118).expect("the highest bit is not set");
-/// The row of the index table that carries TTLs and history. Consul stores the row, with the index zero.
+/// Curule's entry about the members of a managed cluster.
+const MEMBER: MessageType = MessageType::new(117).expect("the highest bit is not set");
+/// The row of the index table that carries TTLs, history and members. Consul stores the row, with the index zero.
 const EXTENSION_ROW: &str = "curule-extension";
 /// Flags entries that older versions may skip.
 pub(crate) const IGNORABLE: u8 = 128;
@@ -115,6 +118,7 @@ pub fn encode(command: &Command) -> Result<Vec<u8>, Error> {
         Command::ManualIps(request) => log_entry::encode(MessageType::UPDATE_VIRTUAL_IP, request),
         Command::FeatureGate(update) => log_entry::encode(FEATURE_GATES, update).map(ignorable),
         Command::FeatureLevel(level) => log_entry::encode(FEATURE_LEVEL, level),
+        Command::Member(command) => log_entry::encode(MEMBER, command),
         Command::Acl(command) => encode_acl(command),
         Command::Ca(CaCommand::Change(request)) => log_entry::encode(MessageType::CONNECT_CA, request),
         Command::Ca(CaCommand::Leaf(request)) => {
@@ -199,6 +203,7 @@ pub fn word(command: &Command) -> &'static str {
         Command::SystemMetadata(_) => "system_metadata",
         Command::FeatureGate(_) => "feature_gate",
         Command::FeatureLevel(_) => "feature_level",
+        Command::Member(_) => "member",
         Command::Peering(PeeringCommand::Import(_)) => "register",
         Command::Peering(_) => "peering",
         Command::FederationState(_) => "federation_state",
@@ -258,6 +263,7 @@ pub fn decode(entry: &[u8]) -> Result<Option<Command>, Error> {
         MessageType::PEERING_SECRETS_WRITE => peering(PeeringCommand::Secrets, body)?,
         MessageType::FEDERATION_STATE => Command::FederationState(msgpack::from_slice(body)?),
         FEATURE_GATES => Command::FeatureGate(msgpack::from_slice(body)?),
+        MEMBER => Command::Member(msgpack::from_slice(body)?),
         FEATURE_LEVEL => Command::FeatureLevel(known_level(body)?),
         _ if ignorable => return Ok(None),
         unknown => return Err(Error::UnknownKind(unknown.number())),
@@ -277,6 +283,9 @@ struct IndexRow {
     value: Index,
     #[serde(skip_serializing_if = "Option::is_none")]
     extension: Option<Box<Extension>>,
+    /// It comes with an empty `extension`, so that older releases store nothing for the row.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    member: Option<MemberRecord>,
 }
 
 /// Consul reads and writes `ModifyIndex`. The releases of levels 1 and 2 use `Index`.
@@ -358,10 +367,15 @@ fn write_record(writer: &mut state_bin::Writer<&mut dyn Write>, record: Record) 
         Record::FeatureLevel(level) => writer.write(FEATURE_LEVEL, &level),
         Record::Migration(record) => writer.write(MIGRATION, &record),
         Record::Index { name, value } => {
-            writer.write(MessageType::INDEX, &IndexRow { key: name, value, extension: None })
+            writer.write(MessageType::INDEX, &IndexRow { key: name, value, ..IndexRow::default() })
         }
         Record::KvExtension(record) => {
-            let row = IndexRow { key: EXTENSION_ROW.to_owned(), value: Index(0), extension: Some(record) };
+            let row = IndexRow { key: EXTENSION_ROW.to_owned(), extension: Some(record), ..IndexRow::default() };
+            writer.write(MessageType::INDEX, &row)
+        }
+        Record::Member(record) => {
+            let key = EXTENSION_ROW.to_owned();
+            let row = IndexRow { key, value: Index(0), extension: Some(Box::default()), member: Some(record) };
             writer.write(MessageType::INDEX, &row)
         }
         Record::Foreign(foreign) => {
@@ -436,8 +450,9 @@ pub(crate) fn read_record(kind: MessageType, body: &[u8], no_session: &Arc<str>)
         FEATURE_LEVEL => Record::FeatureLevel(known_level(body)?),
         MIGRATION => Record::Migration(value(body)?),
         MessageType::INDEX => match value(body)? {
+            IndexRow { member: Some(record), .. } => Record::Member(record),
             IndexRow { extension: Some(record), .. } => Record::KvExtension(record),
-            IndexRow { key, value, extension: None } => Record::Index { name: key, value },
+            IndexRow { key, value, .. } => Record::Index { name: key, value },
         },
         known if known.number() <= LAST_KNOWN => foreign(),
         unknown => return Err(Error::UnknownKind(unknown.number())),

@@ -231,6 +231,7 @@ pub fn replacement(received: Received, applied: Index, current: &State) -> Resul
         Received::State(state, index) => (*state, index),
     };
     state.restored_at(Index(index.0.max(applied.0) + 1), current.level());
+    state.keep_members_of(current);
     Ok(state)
 }
 

@@ -135,6 +135,7 @@ impl Replica {
         let mut store = self.node.mut_store().take_store();
         let restarted = store.reset_after(meta);
         state.restored_at(Index(meta.index), self.state.level());
+        state.keep_members_of(&self.state);
         configuration.lineage.note(meta.index, epoch_of(&state, meta.term), true);
         self.ahead = state.applied().0.saturating_sub(meta.index);
         self.state = state;

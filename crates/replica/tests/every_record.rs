@@ -48,6 +48,7 @@ fn kind(record: &Record) -> &'static str {
         Record::PeeringSecrets(_) => "peering secrets",
         Record::LockDelay(_) => "lock-delay",
         Record::Restored(_) => "restored",
+        Record::Member(_) => "member",
         Record::FeatureLevel(_) => "feature level",
         Record::Index { .. } => "index",
         Record::Foreign(_) => "foreign",
@@ -55,7 +56,7 @@ fn kind(record: &Record) -> &'static str {
     }
 }
 
-const KINDS: usize = 30;
+const KINDS: usize = 31;
 
 fn decode<T: DeserializeOwned>(text: &str) -> T {
     json::from_slice(text.as_bytes(), Options::STRICT).unwrap()
@@ -100,6 +101,7 @@ fn full() -> State {
         state::virtual_ip::enabling(&state).unwrap(),
         Command::SystemMetadata(SystemMetadataRequest::set("a", "b".to_owned())),
         Command::FeatureGate(decode(r#"{"Policy": {"Settings": {"consul-ai": {"Enabled": true}}}}"#)),
+        Command::Member(decode(r#"{"Expel": {"Members": [{"Key": "k", "Name": "gone"}], "Now": 5}}"#)),
         Command::FederationState(decode(r#"{"Op": "upsert", "State": {"Datacenter": "dc2"}}"#)),
         PeeringCommand::write(
             decode(r#"{"ID": "1", "Name": "far"}"#),

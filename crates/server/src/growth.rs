@@ -81,6 +81,7 @@ fn weigh(command: &Command, state: &State) -> Weight {
         | Command::FeatureGate(_)
         | Command::Peering(_)
         | Command::FederationState(_)
+        | Command::Member(_)
         | Command::FeatureLevel(_) => Weight::Light,
     }
 }

@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use disk::ImportNote;
-use replica::{Configuration, SnapshotMeta, StoreError, codec};
+use replica::{Configuration, LogStore, SnapshotMeta, StoreError, codec};
+use state::State;
 use state::snapshot::Record;
 
 /// What a stopped Consul server has on its disk.
@@ -87,19 +88,31 @@ impl ConsulServer {
         }
         let replayed = &self.raft.replayed;
         let meta = SnapshotMeta { index: replayed.index, term: replayed.term };
-        let mut store = disk::open(data_dir)?;
-        disk::write_snapshot(data_dir, meta, &mut |out| {
-            codec::write_snapshot(&replayed.state, out).map_err(io::Error::other)
-        })?;
-        store.reset_after(meta)?;
-        let mut hard_state = store.recovered().hard_state;
-        (hard_state.term, hard_state.commit) = (meta.term, meta.index);
-        store.append(&[], Some(&hard_state))?;
+        let mut store = begin_with(data_dir, &replayed.state, meta)?;
         match voter {
             Some((id, address)) => store.set_configuration(only_voter(id, address)),
             None => ImportNote::Founds.write(data_dir, &self.servers.keys().cloned().collect::<Vec<_>>().join("\n")),
         }
     }
+}
+
+/// Writes the log of a new cluster whose only server has this state.
+pub fn found(data_dir: &Path, state: &State, node_id: &str, address: &str) -> Result<(), StoreError> {
+    let meta = SnapshotMeta { index: state.applied().0, term: 1 };
+    begin_with(data_dir, state, meta)?.set_configuration(only_voter(node_id, address))
+}
+
+/// Creates a log that begins with a snapshot.
+fn begin_with(data_dir: &Path, state: &State, meta: SnapshotMeta) -> Result<Box<dyn LogStore>, StoreError> {
+    let mut store = disk::open(data_dir)?;
+    disk::write_snapshot(data_dir, meta, &mut |out| codec::write_snapshot(state, out).map_err(io::Error::other))?;
+    store.reset_after(meta)?;
+
+    let mut hard_state = store.recovered().hard_state;
+    hard_state.term = meta.term;
+    hard_state.commit = meta.index;
+    store.append(&[], Some(&hard_state))?;
+    Ok(store)
 }
 
 /// Whether this directory was imported to join a cluster. If its server bootstrapped, it would start an empty one.

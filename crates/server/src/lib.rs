@@ -81,6 +81,7 @@ pub use crate::restore::Upload;
 pub use replica::founding::BootstrapOutcome;
 pub use replica::leader;
 pub use replica::migration::Stage;
+pub use replica::restore::read as read_archive;
 pub use replica::{Identity, Peer, Role, Side, Stats, number_of};
 
 pub use crate::shared_body::SharedBody;

@@ -524,6 +524,7 @@ impl ReplicaLoop {
         if let Some(dir) = &self.shared.config.data_dir {
             let mut state = state.clone();
             state.restored_at(Index(meta.index), replica.state().level());
+            state.keep_members_of(replica.state());
             disk::write_snapshot(dir, meta, &mut |out| codec::write_snapshot(&state, out).map_err(io_error))
                 .map_err(|error| failed(error.into()))?;
         }

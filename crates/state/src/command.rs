@@ -10,8 +10,8 @@ use crate::kv::history::{Cause, HistoryRequest, RolledBack, Stamp};
 use crate::watch::Journal;
 use crate::{
     Error, Index, Level, State, Topic, Touched, acl, autopilot, ca, catalog, config_entry, coordinate, feature_gate,
-    feature_level, federation_state, intention, kv, peering, prepared_query, session, system_metadata, tombstone, txn,
-    virtual_ip,
+    feature_level, federation_state, intention, kv, member, peering, prepared_query, session, system_metadata,
+    tombstone, txn, virtual_ip,
 };
 
 /// A change of state, ready to be replicated.
@@ -42,6 +42,8 @@ pub enum Command {
     FeatureGate(feature_gate::FeatureGateUpdate),
     Peering(peering::PeeringCommand),
     FederationState(federation_state::FederationStateRequest),
+    /// Consul has no such command.
+    Member(member::MemberCommand),
     /// Raises the feature level. Consul has no such command.
     FeatureLevel(Level),
 }
@@ -175,6 +177,7 @@ impl Command {
             Command::FeatureGate(update) => update.authorize(may),
             Command::Peering(_) => peering::PeeringCommand::authorize(may),
             Command::FederationState(_) => federation_state::FederationStateRequest::authorize(may),
+            Command::Member(_) => member::MemberCommand::authorize(may),
             Command::FeatureLevel(_) => feature_level::authorize(may),
         }
     }
@@ -203,6 +206,7 @@ impl Command {
             Command::Acl(_)
             | Command::Peering(_)
             | Command::Intention(_)
+            | Command::Member(_)
             | Command::Ca(_)
             | Command::SystemMetadata(_) => Ok(()),
         }
@@ -271,6 +275,7 @@ pub(crate) fn dispatch(state: &mut State, apply: &mut Apply, command: Command) -
         Command::FeatureGate(update) => feature_gate::apply(state, apply, update),
         Command::Peering(command) => peering::apply(state, apply, command),
         Command::FederationState(request) => federation_state::apply(state, apply, request),
+        Command::Member(command) => member::apply(state, apply, command),
         Command::FeatureLevel(level) => feature_level::apply(state, apply, level),
     }
 }

@@ -52,8 +52,10 @@ impl Level {
     pub const REPAIR: Level = Level(9);
     /// Adds the thresholds of external checks.
     pub const CHECKS: Level = Level(10);
+    /// Adds the members and invitations of a managed cluster, and expelled hosts. A restore keeps the current ones.
+    pub const MEMBERS: Level = Level(11);
     /// The highest level that this version supports. It is the middle number of the version.
-    pub const LATEST: Level = Level::CHECKS;
+    pub const LATEST: Level = Level::MEMBERS;
 
     /// The command that raises a cluster to this level.
     #[must_use]
@@ -108,6 +110,9 @@ impl State {
 
     /// The level that the records prove, if none of them names one.
     pub(crate) fn implied_level(&self) -> Level {
+        if !self.member.is_empty() {
+            return Level::MEMBERS;
+        }
         if self.health.all().any(|check| check.definition.has_thresholds()) {
             return Level::CHECKS;
         }
@@ -178,6 +183,7 @@ impl Command {
             | Command::SystemMetadata(_)
             | Command::FeatureGate(_) => Level::MESH,
             Command::Peering(_) | Command::FederationState(_) => Level::PEERING,
+            Command::Member(_) => Level::MEMBERS,
             Command::FeatureLevel(level) => *level,
         }
     }

@@ -37,6 +37,7 @@ pub mod health;
 mod index;
 pub mod intention;
 pub mod kv;
+pub mod member;
 pub mod migration;
 mod octets;
 pub mod peering;
@@ -93,6 +94,7 @@ pub struct State {
     pub(crate) ca: std::sync::Arc<ca::Authority>,
     pub(crate) system_metadata: system_metadata::Table,
     pub(crate) feature_gate: feature_gate::Table,
+    pub(crate) member: member::Table,
     pub(crate) virtual_ip: virtual_ip::Table,
     pub(crate) peering: peering::Table,
     pub(crate) federation_state: federation_state::Table,

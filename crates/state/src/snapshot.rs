@@ -15,8 +15,8 @@ use crate::consul::ConsulState;
 use crate::federation_state::{self, FederationState, FederationStateRequest};
 use crate::peering::{self, imports};
 use crate::{
-    Index, Level, State, acl, autopilot, ca, catalog, config_entry, coordinate, feature_gate, intention, kv, migration,
-    prepared_query, session, system_metadata, tombstone, virtual_ip,
+    Index, Level, State, acl, autopilot, ca, catalog, config_entry, coordinate, feature_gate, intention, kv, member,
+    migration, prepared_query, session, system_metadata, tombstone, virtual_ip,
 };
 
 /// One record of a snapshot.
@@ -32,6 +32,8 @@ pub enum Record {
     Kv(Arc<kv::Entry>),
     /// A TTL, or a part of the history of keys. Consul drops it.
     KvExtension(Box<kv::extension::Extension>),
+    /// A part of a managed cluster. Consul drops it.
+    Member(member::MemberRecord),
     /// Type 5.
     Tombstone(tombstone::Tombstone),
     /// Type 7.
@@ -179,6 +181,7 @@ impl State {
             .chain(self.feature_gate.record().map(Record::FeatureGates))
             .chain(self.federation_state.values().cloned().map(Record::FederationState))
             .chain(self.peering.records())
+            .chain(self.member.records().map(Record::Member))
             .chain(foreign)
             .chain(indexes)
             .chain(imports::index_records(self))
@@ -227,6 +230,7 @@ impl Restore {
                 self.keys.add(entry, &mut state.indexes);
             }
             Record::KvExtension(record) => kv::extension::restore(state, *record),
+            Record::Member(record) => state.member.restore(record),
             Record::Tombstone(stone) => state.tombstone.restore(stone, &mut state.indexes),
             Record::PreparedQuery(query) => state.prepared_query.restore(*query, &mut state.indexes),
             Record::Autopilot(config) => state.autopilot.restore(config, &mut state.indexes),

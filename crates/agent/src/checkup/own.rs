@@ -82,6 +82,7 @@ impl Agent {
             check_runs: self.shared.runners.attempts.recent(),
             late_probes: self.late_probes().await.unwrap_or(0),
             doubles: self.doubles().await,
+            renewal_fault: self.shared.membership.get().and_then(|own| own.lasting_fault()).unwrap_or_default(),
         }
     }
 

@@ -92,6 +92,15 @@ impl Pool {
         self.shared.handle.run(adopt).await.unwrap_or(false)
     }
 
+    pub(super) async fn set_keyring(&self, keyring: Keyring) {
+        let set = move |serf: &mut Serf, _, out: &mut Vec<Output>| {
+            if serf.keyring() != Some(&keyring) {
+                serf.replace_keyring(keyring, out);
+            }
+        };
+        let _ = self.shared.handle.run(set).await;
+    }
+
     /// Takes the keys of another pool of this agent. This one must have no other members.
     pub(super) async fn copy_keys_of(&self, other: &Pool) {
         let [own, wanted] = [self, other].map(|pool| pool.shared.envelope.load().keyring.clone());

@@ -175,6 +175,17 @@ impl Agent {
         }
     }
 
+    /// Makes these this agent's own keys of the LAN pool.
+    pub(crate) async fn set_gossip_keys(&self, keys: &state::member::GossipKeys) {
+        let mut keys = keys.all().filter_map(|key| gossip::keyring::Key::from_base64(key.expose()).ok());
+        let (Some(pool), Some(primary)) = (self.pool(false), keys.next()) else { return };
+
+        let mut keyring = gossip::keyring::Keyring::new(primary);
+        if keys.try_for_each(|key| keyring.install(key)).is_ok() {
+            pool.set_keyring(keyring).await;
+        }
+    }
+
     /// Starts gossip. Returns once the sockets are open; joining continues in the background.
     pub async fn start_gossip(&self, settings: GossipSettings) -> Result<(), String> {
         let (told, events) = mpsc::channel(EVENTS_MAX);
@@ -341,7 +352,11 @@ impl Agent {
 
     /// Joins through these addresses (`host` or `host:port`); returns how many were reached.
     pub async fn join(&self, addresses: &[String], wan: bool) -> Result<usize, String> {
-        let pool = self.pool(wan).ok_or(if wan { "WAN Federation is disabled" } else { NO_POOL })?;
+        let pool = self.pool(wan).ok_or(match wan {
+            true if self.is_managed() => "the federation of a managed cluster is not supported yet",
+            true => "WAN Federation is disabled",
+            false => NO_POOL,
+        })?;
         let reached = pool.join(addresses).await?;
         if !wan {
             self.shared.joined.notify_one();

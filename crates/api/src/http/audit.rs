@@ -66,7 +66,7 @@ impl<'a> Audited<'a> {
         route: &Route,
         req: &mut Request,
     ) -> Result<Reply, Failure> {
-        let caller = api.agent.authorizer(&api.secret(token(req))).await;
+        let caller = api.agent.authorizer(&api.secret(api.token_of(req))).await;
         // It is an easy mistake to give a token's secret in place of its accessor.
         if let Some(id) = req.path.strip_prefix(TOKENS).and_then(|rest| rest.split('/').next())
             && uuid::Uuid::try_parse(id).is_ok()

@@ -230,10 +230,10 @@ async fn dispatch(api: &Api, route: &Route, req: &mut Request) -> Result<Reply, 
     }
     if let Some(datacenter) = elsewhere(api, req) {
         // The other datacenter authorizes the token.
-        let caller = api.resolve_for(datacenter, token(req));
+        let caller = api.resolve_for(datacenter, api.token_of(req));
         return (route.handler)(api, req, &caller).await;
     }
-    let caller = match api.resolve(token(req), route.guard.decides()).await {
+    let caller = match api.resolve(api.token_of(req), route.guard.decides()).await {
         // Compat: a token error on a read gets the same headers as any other failed read.
         Err(failure) if req.method == Method::GET => return Err(failed(req, failure)),
         resolved => resolved?,

@@ -31,6 +31,10 @@ pub(super) fn read_key(api: &Api, head: &Head<'_>) -> Option<Vec<u8>> {
         && !settings.translate_wan_addrs
         && !tracing::event_enabled!(target: "agent.http", Level::DEBUG);
     let token = is_plain.then(|| token(head))??;
+    // The caller's address would decide about the default token.
+    if token.is_empty() && api.agent.is_managed() {
+        return None;
+    }
     let (started, route) = (Instant::now(), api.routes.find(ROUTE)?);
     let secret = if settings.acls { Some(api.secret(token)) } else { None };
     let (body, index) = api.cluster.read_now(&KvGet(KeyQuery { key: key.into() }), secret.as_ref(), |found| {

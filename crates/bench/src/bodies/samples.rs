@@ -64,6 +64,9 @@ const FIELDS: &[(&str, &[(&str, &str)])] = &[
         (r#"[{"KV":{"Verb":"set","Key":"k","TTL":"@"}}]"#, "1ns"),
         (r#"[{"Service":{"Verb":"set","Node":"n","Service":{"Service":"t","Tags":[@]}}}]"#, r#""""#),
     ]),
+    ("/v1/operator/cluster/invite", &[
+        (r#"{"Services":[@]}"#, r#""s#""#),
+    ]),
     ("/v1/session/create", &[
         (r#"{"Node":"n","ServiceChecks":[@]}"#, r#"{"ID":"c#"}"#),
         (r#"{"Node":"n","NodeChecks":[@]}"#, r#""c#""#),

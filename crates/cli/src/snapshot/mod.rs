@@ -97,7 +97,7 @@ pub fn opening(path: &str, error: &io::Error) -> String {
 }
 
 /// Opens an archive, and decrypts it if it is encrypted.
-fn open_archive(invocation: &Invocation<'_>, path: &str) -> Result<Box<dyn Read + Send>, String> {
+pub fn open_archive(invocation: &Invocation<'_>, path: &str) -> Result<Box<dyn Read + Send>, String> {
     let identities = match invocation.parsed.text("age-identity") {
         "" => Identities::default(),
         file => {

@@ -111,6 +111,11 @@ impl Backups {
         futures_util::future::join_all(jobs).await;
     }
 
+    /// Makes a backup now, for each target.
+    pub(crate) fn hurry(&self) {
+        self.jobs.iter().for_each(Job::hurry);
+    }
+
     /// Whether this server makes backups when it leads.
     #[must_use]
     pub fn has_backups(&self) -> bool {

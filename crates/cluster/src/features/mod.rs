@@ -13,6 +13,7 @@ pub mod federation_state;
 mod freshness;
 mod history;
 mod intention;
+pub mod member;
 pub mod migration;
 pub(crate) mod mirror;
 pub mod peering;

@@ -93,6 +93,7 @@ pub(crate) fn spec_of(command: &Command) -> Option<&'static MethodSpec> {
         | Command::FeatureGate(_)
         | Command::Peering(_)
         | Command::FederationState(_)
+        | Command::Member(_)
         | Command::FeatureLevel(_) => None,
     }
 }
@@ -127,6 +128,7 @@ pub(crate) fn pack(command: &Command) -> Result<Vec<u8>, msgpack::Error> {
         | Command::FeatureGate(_)
         | Command::Peering(_)
         | Command::FederationState(_)
+        | Command::Member(_)
         | Command::FeatureLevel(_) => msgpack::to_vec(&Empty {}),
     }
 }

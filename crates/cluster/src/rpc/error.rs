@@ -107,7 +107,7 @@ const DENIED: Kind = |text| state::Error::from(Denied::quoted(text)).into();
 const NOT_FOUND: Kind = |text| state::Error::not_found(text).into();
 
 /// The errors that are known by the start of their text.
-const BY_START: [(&str, Kind); 16] = [
+const BY_START: [(&str, Kind); 23] = [
     ("ACL bootstrap no longer allowed", Error::AlreadyBootstrapped),
     ("rpc: can't find ", Error::UnknownMethod),
     ("Cannot resolve root ACL", DENIED),
@@ -122,6 +122,13 @@ const BY_START: [(&str, Kind); 16] = [
     ("Unknown external check ", NOT_FOUND),
     ("cannot match more than ", INVALID),
     ("failed config entry lookup: index error: ", INVALID),
+    ("name either a node or a group", INVALID),
+    ("no member is ", NOT_FOUND),
+    ("there is a member ", INVALID),
+    ("there is no group ", NOT_FOUND),
+    ("there is no invitation ", NOT_FOUND),
+    ("there is no policy ", INVALID),
+    ("this cluster was set up by hand", INVALID),
     (state::intention::NOT_FOUND, NOT_FOUND),
     (state::kv::history::REFUSED, INVALID),
 ];

@@ -125,6 +125,7 @@ impl Features {
             gateways: self.gateway_facts(&state),
             unattended_checks: self.external.unattended_checks(may).await,
             unsynced_agents: self.unsynced.unsynced_agents(may),
+            members: member_facts(&state, may),
         };
         (facts, unchecked)
     }
@@ -170,6 +171,19 @@ impl Features {
             carry_federation: self.server.gateways().is_some(),
             carry_peerings: has_peers && state.peers_through_gateways(seen),
         }
+    }
+}
+
+fn member_facts(state: &State, may: &dyn Authorizer) -> facts::Members {
+    const NAMES_MAX: usize = 10;
+    let now = wall_clock().unix_seconds();
+    let overdue: Vec<_> = state.members().filter(|member| state.status_of(member, now).renewal_overdue).collect();
+    let readable = overdue.iter().filter(|member| may.allows(Need::read(Resource::Node(&member.name))));
+
+    facts::Members {
+        overdue: overdue.len(),
+        overdue_names: readable.take(NAMES_MAX).map(|member| member.name.clone()).collect(),
+        ending_groups: state.groups_ending(now).into_iter().collect(),
     }
 }
 

@@ -194,8 +194,8 @@ impl Handler for Dispatcher {
         if is_costly { net::costly::run(true, peer, answer) } else { answer }
     }
 
-    fn enroll(&self, method: &str, args: Bytes) -> BoxFuture<'static, CallResult> {
-        net::costly::run(true, None, Box::pin(self.clone().answer_enrollment(method.to_owned(), args)))
+    fn enroll(&self, method: &str, args: Bytes, shown: Option<Bytes>) -> BoxFuture<'static, CallResult> {
+        net::costly::run(true, None, Box::pin(self.clone().answer_enrollment(method.to_owned(), args, shown)))
     }
 
     fn is_server(&self, address: IpAddr) -> bool {

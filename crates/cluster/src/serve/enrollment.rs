@@ -1,17 +1,30 @@
-//! The two methods that an agent may call before it has a certificate. `agent::enrollment` answers them.
+//! The methods that an agent may call before it has a certificate. `agent::enrollment` answers Consul's two.
 //!
 //! Invariants: such a caller reaches no other method and no other datacenter.
 
 use bytes::Bytes;
+use wire::msgpack;
 use wire::rpc::Fault;
 
 use super::Dispatcher;
 use super::dispatch::options_of;
 use crate::Error;
-use crate::rpc::{AUTO_CONFIG, AUTO_ENCRYPT};
+use crate::features::member::{Enroll, enroll};
+use crate::route::endpoint::Endpoint as _;
+use crate::rpc::{AUTO_CONFIG, AUTO_ENCRYPT, unreadable};
 
 impl Dispatcher {
-    pub(super) async fn answer_enrollment(self, method: String, args: Bytes) -> Result<Vec<u8>, Fault> {
+    pub(super) async fn answer_enrollment(
+        self,
+        method: String,
+        args: Bytes,
+        shown: Option<Bytes>,
+    ) -> Result<Vec<u8>, Fault> {
+        if let Some(certificate) = shown.filter(|_| method == Enroll::SPEC.name) {
+            let request = msgpack::from_slice(&args).map_err(|error| unreadable(&error))?;
+            let answer = enroll(&self.features.server, request, certificate).await?;
+            return Ok(msgpack::to_vec(&answer).map_err(Error::other)?);
+        }
         if method != AUTO_ENCRYPT.name && method != AUTO_CONFIG.name {
             return Err(format!("rpc: can't find service {method}").into());
         }

@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 use crate::Features;
 use crate::features::digest::compare_states;
 use crate::features::federation_state::maintain_federation_states;
+use crate::features::member::maintain_members;
 use crate::features::replication::forget_import;
 
 impl Features {
@@ -29,6 +30,7 @@ impl Features {
             tasks.spawn(Arc::clone(&self.mirrors).mirror_keys());
             tasks.spawn(compare_states(server.clone()));
             tasks.spawn(Arc::clone(&self.backups).take_backups());
+            tasks.spawn(maintain_members(server.clone(), Arc::clone(&self.backups)));
             tasks.spawn(Arc::clone(&self.peerings).maintain_peerings());
             tasks.spawn(maintain_federation_states(server.clone()));
             tasks.spawn(Arc::clone(&self.external).direct_external_checks());

@@ -15,7 +15,7 @@ use super::method::{Call, Method};
 use super::serve_query::query;
 use crate::features::failover::fail_over;
 use crate::features::peering::{self, PeeringQuery};
-use crate::features::{autopilot, feature_gate, raft, replication};
+use crate::features::{autopilot, feature_gate, member, raft, replication};
 use crate::route::endpoint::Endpoint;
 use crate::route::index;
 use crate::route::servers::PeersQuestion;
@@ -73,6 +73,12 @@ pub(super) fn all() -> Vec<Method> {
         Method::new(&LEGACY_POLICY, super::legacy_acl::get_policy),
         run::<index::ChangeTimesOf>(),
         run::<MirrorList>(),
+        run::<member::ClusterStatus>(),
+        run::<member::Enroll>(),
+        run::<member::Expel>(),
+        run::<member::Invite>(),
+        run::<member::Revoke>(),
+        run::<member::Rotate>(),
         run::<crate::features::backups::BackupList>(),
         run::<crate::features::digest::StateDigest>(),
         run::<crate::features::migration::MigrationRequest>(),

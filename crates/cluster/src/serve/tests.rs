@@ -95,6 +95,8 @@ fn methods_count_against_the_same_rate_limit_as_in_consul() {
     for MethodSpec { name, rate_class, .. } in Methods::new(Vec::new()).specs() {
         let expected = match name.split('.').next() {
             Some("Operator" | "Status") => RateClass::Exempt,
+            _ if *name == "Cluster.Status" => RateClass::Read,
+            Some("Cluster") => RateClass::Exempt,
             _ if *name == "PeeringService.SignServer" => RateClass::Exempt,
             // An agent whose calls were refused would count as dead.
             _ if *name == "Catalog.FetchExternalChecks" => RateClass::Exempt,

@@ -237,7 +237,8 @@ impl Reader<'_> {
         let verify_outgoing = verify_server_hostname || (section != "grpc" && flag("verify_outgoing"));
         let ca_file = file("ca_file");
         let ca_path = file("ca_path").filter(|_| ca_file.is_none());
-        let has_authorities = ca_file.is_some() || ca_path.is_some();
+        let is_managed = section == "internal_rpc" && crate::member::is_managed(self.merged);
+        let has_authorities = ca_file.is_some() || ca_path.is_some() || is_managed;
         if verify_incoming && !has_authorities {
             return Err(Error::new("VerifyIncoming set but no CA certificates were provided"));
         }
@@ -246,7 +247,7 @@ impl Reader<'_> {
             self.warn_of_incomplete_key_pair(section, cert_file.is_some());
         }
         let identity = cert_file.zip(key_file);
-        let gets_certificate = self.bool("auto_encrypt.tls") || self.bool("auto_config.enabled");
+        let gets_certificate = is_managed || self.bool("auto_encrypt.tls") || self.bool("auto_config.enabled");
         if verify_incoming && identity.is_none() && !gets_certificate {
             return Err(Error::new(
                 "VerifyIncoming requires either a Cert and Key pair in the configuration file, or \

@@ -2,9 +2,10 @@
 
 use super::definition::{CHECK, LOCALITY, SERVICE};
 use super::sections::{
-    ACL, ADDRESSES, AUDIT, AUTO_CONFIG, AUTO_ENCRYPT, AUTOPILOT, CACHE, CLOUD, CONFIG_ENTRIES, CONNECT, CONSUL,
-    DNS_CONFIG, EXTERNAL_CHECKS, GOSSIP, HTTP_CONFIG, KV_MIRROR, LIMITS, OFFLINE_DISCOVERY, PEERING, PERFORMANCE,
-    PORTS, RAFT_BOLTDB, RAFT_LOGSTORE, REPORTING, RPC, SEGMENT, TELEMETRY, TLS, UI_CONFIG, UNIX_SOCKETS, XDS,
+    ACL, ADDRESSES, AUDIT, AUTO_CONFIG, AUTO_ENCRYPT, AUTOPILOT, CACHE, CLOUD, CLUSTER, CONFIG_ENTRIES, CONNECT,
+    CONSUL, DNS_CONFIG, EXTERNAL_CHECKS, GOSSIP, HTTP_CONFIG, KV_MIRROR, LIMITS, OFFLINE_DISCOVERY, PEERING,
+    PERFORMANCE, PORTS, RAFT_BOLTDB, RAFT_LOGSTORE, REPORTING, RPC, SEGMENT, TELEMETRY, TLS, UI_CONFIG, UNIX_SOCKETS,
+    XDS,
 };
 use super::{Key, Schema, Shape, boolean, float, integer, section, sections, text, text_map, texts, whole};
 
@@ -22,6 +23,7 @@ pub static AGENT: Schema = Schema {
             .about("the others forget this client agent after it has been unreachable for this long"),
         section("auto_config", &AUTO_CONFIG),
         section("autopilot", &AUTOPILOT),
+        section("cluster", &CLUSTER),
         text("bind_addr").about("the address for gossip and RPC; it may be a template"),
         boolean("bootstrap").about("this server founds a cluster alone"),
         integer("bootstrap_expect").about("the servers found a cluster once this many have met"),

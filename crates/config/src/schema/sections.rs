@@ -444,6 +444,13 @@ pub(super) static EXTERNAL_CHECKS: Schema = Schema {
     ],
 };
 
+pub(super) static CLUSTER: Schema = Schema {
+    keys: &[
+        boolean("managed").about("the agent has its certificate, gossip key and tokens from `cluster init` or `join`"),
+        text("invitation_file").about("a client agent that is no member joins with the invitation in this file"),
+    ],
+};
+
 pub(super) static OFFLINE_DISCOVERY: Schema = Schema {
     keys: &[
         boolean("enabled").about("`false` makes a client agent ask a server for every lookup, and fail without one"),

@@ -211,6 +211,10 @@ fn sample_request(method: &str, pattern: &str, known: &CreatedIds) -> SampleRequ
             ask(&format!("{pattern}{}?kind=&peer=a", if pattern.ends_with('/') { "*" } else { "" }), "", OtherData)
         }
         ("GET", "/v1/internal/rpc/methods") => ask("/v1/internal/rpc/methods?dc=other", "", OtherData),
+        ("GET", "/v1/operator/cluster") => ask(pattern, "", OtherData),
+        ("POST", "/v1/operator/cluster/invite" | "/v1/operator/cluster/rotate") => ask(pattern, "{}", Refused),
+        ("POST", "/v1/operator/cluster/expel") => ask(pattern, r#"{"Node": "unknown"}"#, Refused),
+        ("DELETE", "/v1/operator/cluster/invitation/") => ask("/v1/operator/cluster/invitation/00", "", Refused),
         ("GET", "/v1/operator/feature/") => ask("/v1/operator/feature/consul-ai", "", OtherData),
         ("PUT", "/v1/operator/feature/") => ask("/v1/operator/feature/consul-ai", r#"{"Enabled": true}"#, Refused),
         _ if pattern.starts_with("/v1/operator/migration") => ask(pattern, "", Refused),

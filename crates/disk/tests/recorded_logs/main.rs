@@ -43,6 +43,7 @@ levels! {
     level_8_replays_its_own_log: 8,
     level_9_replays_its_own_log: 9,
     level_10_replays_its_own_log: 10,
+    level_11_replays_its_own_log: 11,
 }
 
 fn replay_level(level: Level) {

@@ -7,7 +7,8 @@ use crate::facts::{AgentFacts, Certificate, CheckRuns, Facts, Gossip, Process, S
 use crate::kinds::{
     self, CERTIFICATE_EXPIRED, CERTIFICATE_EXPIRING, CERTIFICATE_NOT_YET_VALID, CHECKS_LATE, DUPLICATE_NODE, Kind,
     LATER_TROUBLE, LOG_BLOCKED, MESH_CERTIFICATE_EXPIRING, MESH_CERTIFICATE_INVALID, OFFLINE_DISCOVERY, PACKET_LOSS,
-    PEER_UNREACHABLE, REGISTRATIONS_NOT_STORED, RELOAD_FAILED, TOKEN_EXPIRING, TOKEN_LACKS_PERMISSION, TOKEN_REJECTED,
+    PEER_UNREACHABLE, REGISTRATIONS_NOT_STORED, RELOAD_FAILED, RENEWAL_FAILED, TOKEN_EXPIRING, TOKEN_LACKS_PERMISSION,
+    TOKEN_REJECTED,
 };
 use crate::{Report, Unchecked};
 
@@ -57,8 +58,16 @@ fn is_resting(server: &Server) -> bool {
 }
 
 fn check_process(node: &str, process: &Process, report: &mut Report) {
-    let Process { has_failed_reload, blocked_logs, storage_fault, late_probes, doubles, answers_offline, check_runs } =
-        process;
+    let Process {
+        has_failed_reload,
+        blocked_logs,
+        storage_fault,
+        late_probes,
+        doubles,
+        renewal_fault,
+        answers_offline,
+        check_runs,
+    } = process;
     check_lateness(node, check_runs, report);
     if *has_failed_reload {
         report.add(&RELOAD_FAILED, node, "its files were refused, or could not be applied");
@@ -71,6 +80,9 @@ fn check_process(node: &str, process: &Process, report: &mut Report) {
     }
     if *answers_offline {
         report.add(&OFFLINE_DISCOVERY, node, "it reaches no leader");
+    }
+    if !renewal_fault.is_empty() {
+        report.add(&RENEWAL_FAILED, node, renewal_fault);
     }
     if !doubles.is_empty() {
         report.add(&DUPLICATE_NODE, node, doubles.join("; "));

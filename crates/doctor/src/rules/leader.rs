@@ -2,11 +2,16 @@
 
 use super::agent::check_certificate;
 use super::span;
-use crate::facts::{Backup, Facts, Follower, Gateways, Gossip, Peering, Replication, UnattendedChecks, UnsyncedAgents};
+use wire::time::GoTime;
+
+use crate::facts::{
+    Backup, Facts, Follower, Gateways, Gossip, Members, Peering, Replication, UnattendedChecks, UnsyncedAgents,
+};
 use crate::kinds::{
     AGENTS_NOT_SYNCED, BACKUP_FAILED, BACKUP_OVERDUE, BACKUPS_NOT_CONFIGURED, BACKUPS_NOT_PRUNED,
     DATACENTER_UNREACHABLE, EXTERNAL_CHECKS_NOT_RUN, EXTERNAL_CHECKS_YIELDED, FEATURE_LEVEL_HELD, GATEWAYS_DOWN,
-    MIRROR_BEHIND, PEERING_FAILING, PEERING_TERMINATED, REPLICATION_BEHIND, SERVER_BEHIND, STATE_DIVERGED,
+    INVITATION_ENDING, MIRROR_BEHIND, PEERING_FAILING, PEERING_TERMINATED, RENEWAL_OVERDUE, REPLICATION_BEHIND,
+    SERVER_BEHIND, STATE_DIVERGED,
 };
 use crate::{LastBackup, Report};
 
@@ -45,6 +50,18 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
     if let UnsyncedAgents { count: count @ 1.., names } = &leader.unsynced_agents {
         let names = if names.is_empty() { String::new() } else { format!(", such as {}", names.join(", ")) };
         report.add(&AGENTS_NOT_SYNCED, "", format!("agents whose calls fail or are refused: {count}{names}"));
+    }
+    check_members(&leader.members, report);
+}
+
+fn check_members(Members { overdue, overdue_names, ending_groups }: &Members, report: &mut Report) {
+    if *overdue > 0 {
+        let names =
+            if overdue_names.is_empty() { String::new() } else { format!(", such as {}", overdue_names.join(", ")) };
+        report.add(&RENEWAL_OVERDUE, "", format!("members past three quarters of the lifetime: {overdue}{names}"));
+    }
+    for (group, end) in ending_groups {
+        report.add(&INVITATION_ENDING, "", format!("no host can join {group:?} after {}", GoTime::from_unix(*end, 0)));
     }
 }
 

@@ -108,7 +108,11 @@ impl<'s> Conversion<'s> {
                 false
             }
             Record::FeatureGates(_) => self.release >= Release(2, 1),
-            Record::LockDelay(_) | Record::Restored(_) | Record::FeatureLevel(_) | Record::Migration(_) => false,
+            Record::Member(_)
+            | Record::LockDelay(_)
+            | Record::Restored(_)
+            | Record::FeatureLevel(_)
+            | Record::Migration(_) => false,
             Record::Coordinates(_)
             | Record::Session(_)
             | Record::Kv(_)

@@ -196,8 +196,10 @@ impl Methods {
     pub(super) async fn call(
         self,
         port: Port,
-        request: http::Request<Incoming>,
+        mut request: http::Request<Incoming>,
     ) -> (http::Response<Body>, Option<Report>) {
+        // Methods find the caller's address there.
+        request.extensions_mut().insert(self.client);
         let Some(observer) = &self.observer else { return (self.respond(port, request).await, None) };
         match observer.begin(request.uri().path(), request.headers(), self.client).await {
             Ok(report) => (self.respond(port, request).await, Some(report)),

@@ -31,6 +31,8 @@ pub(super) struct Common {
     pub(super) tls: Policy,
     /// The caller has shown no certificate, and may only ask for one.
     pub(super) is_enrollment: bool,
+    /// The certificate in which such a caller has shown its key.
+    pub(super) shown: Option<Bytes>,
 }
 
 /// Why a conversation ended early.
@@ -71,7 +73,7 @@ async fn answer_all<S: AsyncRead + AsyncWrite + Unpin>(
         let RequestHeader { service_method, seq } = msgpack::from_slice(&header).map_err(Broken::Header)?;
         let answer = {
             let call = if common.is_enrollment {
-                common.handler.enroll(&service_method, body)
+                common.handler.enroll(&service_method, body, common.shown.clone())
             } else {
                 common.handler.call(&service_method, body, peer)
             };

@@ -30,14 +30,17 @@ pub(super) async fn serve(stream: BoxedStream, peer: SocketAddr, common: &Common
     let Some(acceptor) = common.tls.enrollment_acceptor() else {
         return warn!(%peer, "refusing a request for a certificate: auto_encrypt.allow_tls or the server's certificate is not set");
     };
-    let (reader, writer) = match timeout(HANDSHAKE_WAIT, acceptor.accept(stream)).await {
-        Ok(Ok(stream)) => tokio::io::split(stream),
+    let stream = match timeout(HANDSHAKE_WAIT, acceptor.accept(stream)).await {
+        Ok(Ok(stream)) => stream,
         Ok(Err(error)) => return warn!(%peer, error = io_error_text(&error), "TLS handshake failed"),
         Err(_) => return,
     };
+    let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).map(|der| Bytes::copy_from_slice(der));
+    let (reader, writer) = tokio::io::split(stream);
     let mut stream = tokio::io::join(reader.take(REQUEST_BYTES_MAX), writer);
     // A budget of its own, so that anonymous callers cannot use up that of the agents.
-    let common = Common { is_enrollment: true, budget: Budget::new(common.limits.buffered_max), ..common.clone() };
+    let common =
+        Common { is_enrollment: true, shown, budget: Budget::new(common.limits.buffered_max), ..common.clone() };
     let _ = timeout(CALL_WAIT, converse(&mut stream, peer, &common)).await;
 }
 

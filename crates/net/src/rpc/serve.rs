@@ -51,8 +51,9 @@ pub trait Handler: Send + Sync {
     /// Answers a call with the body of the response, or with an error. Dropped when the caller is gone.
     fn call(&self, method: &str, args: Bytes, peer: SocketAddr) -> BoxFuture<'static, Result<Vec<u8>, Fault>>;
 
-    /// Answers a call of an agent that has no certificate yet.
-    fn enroll(&self, method: &str, _args: Bytes) -> BoxFuture<'static, Result<Vec<u8>, Fault>> {
+    /// Answers a call of an agent that has no certificate yet. A host of a managed cluster has proved that it has the key
+    /// of `_shown`, which nobody has verified.
+    fn enroll(&self, method: &str, _args: Bytes, _shown: Option<Bytes>) -> BoxFuture<'static, Result<Vec<u8>, Fault>> {
         Box::pin(std::future::ready(Err(format!("rpc: can't find service {method}").into())))
     }
 
@@ -130,7 +131,8 @@ pub async fn serve(
     tls: Policy,
     cancel: CancellationToken,
 ) {
-    let common = Common { handler, limits, budget: Budget::new(limits.buffered_max), tls, is_enrollment: false };
+    let common =
+        Common { handler, limits, budget: Budget::new(limits.buffered_max), tls, is_enrollment: false, shown: None };
     let (connections, reserved) = (Connections::new(limits.connections), Connections::new(RESERVED_FOR_SERVERS));
     let running = TaskTracker::new();
     loop {
@@ -186,6 +188,7 @@ pub async fn serve_stream(stream: BoxedStream, peer: SocketAddr, handler: Arc<dy
         budget: Budget::new(limits.buffered_max),
         tls: Policy::default(),
         is_enrollment: false,
+        shown: None,
     };
     connection(stream, peer, &common, &AtomicBool::default()).await;
 }
@@ -217,11 +220,11 @@ async fn connection(mut stream: BoxedStream, peer: SocketAddr, common: &Common, 
         return answer(first, stream, peer, common, is_raft).await;
     }
     let handshake = async {
-        let (mut stream, server) = common.tls.accept(stream).await?;
+        let (mut stream, admitted) = common.tls.accept(stream).await?;
         let first = stream.read_u8().await?;
-        Ok::<_, io::Error>((stream, server, first))
+        Ok::<_, io::Error>((stream, admitted, first))
     };
-    let (stream, server, first) = match within(limit, handshake).await {
+    let (stream, admitted, first) = match within(limit, handshake).await {
         Some(Ok(shaken)) => shaken,
         // A disconnect is not an error.
         Some(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => return,
@@ -231,10 +234,13 @@ async fn connection(mut stream: BoxedStream, peer: SocketAddr, common: &Common, 
     if first == TLS {
         return warn!(%peer, "TLS connection attempting to establish inner TLS connection");
     }
-    if let (Some(FirstByte::Raft), Err(reason)) = (FirstByte::of(first), server) {
+    if let (Some(FirstByte::Raft), Err(reason)) = (FirstByte::of(first), &admitted.as_server) {
         return warn!(%peer, operation = "raft RPC", "{reason}");
     }
-    answer(first, Box::new(stream), peer, common, is_raft).await;
+    tokio::select! {
+        () = answer(first, Box::new(stream), peer, common, is_raft) => {}
+        () = admitted.until_refused() => warn!(%peer, "closing the RPC conn of a host that is no longer a member"),
+    }
 }
 
 async fn from_gateway(gateways: &Gateways, stream: BoxedStream, peer: SocketAddr, common: &Common) {

@@ -37,6 +37,11 @@ impl Connector {
         Ok(Connector { config: Arc::new(config), verifier })
     }
 
+    /// With a verifier that has its own rules for names.
+    pub(super) fn judged_by(config: rustls::ClientConfig) -> Connector {
+        Connector { config: Arc::new(config), verifier: None }
+    }
+
     /// Offers these application protocols, best first.
     pub(super) fn offering(mut self, protocols: &[&[u8]]) -> Connector {
         if !protocols.is_empty() {

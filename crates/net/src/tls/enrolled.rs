@@ -15,6 +15,7 @@ use rustls::sign::CertifiedKey;
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
 use super::identity::private_key;
+use super::members::Members;
 use super::verifier::Verifier;
 use super::x509::Certificate;
 use super::{SettingsError, certificates, provider};
@@ -28,6 +29,8 @@ pub enum Part {
     Server(MeshRoots),
     /// `authorities` are those that the servers have sent, as PEM. They are used if none are configured.
     Client { identity: IssuedIdentity, authorities: String },
+    /// A host of a managed cluster. No files are used for RPC.
+    Member(Members),
 }
 
 /// The current certificate of a client agent, or the one that a server shows to peers. Clones share it.

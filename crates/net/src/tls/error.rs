@@ -8,6 +8,7 @@ use std::io;
 use rustls::pki_types::UnixTime;
 use rustls::{AlertDescription, CertificateError, InvalidMessage, PeerIncompatible, PeerMisbehaved};
 
+use super::members::Stranger;
 use super::x509::{Fault, Refusal};
 
 /// A failed handshake. The messages match Go's.
@@ -142,7 +143,9 @@ fn x509_text(reason: &CertificateError) -> String {
         CertificateError::NotValidYetContext { time, not_before } => {
             Fault::NotYetValid { now: seconds(*time), start: seconds(*not_before) }
         }
-        CertificateError::Other(cause) if cause.0.is::<Refusal>() => return cause.to_string(),
+        CertificateError::Other(cause) if cause.0.is::<Refusal>() || cause.0.is::<Stranger>() => {
+            return cause.to_string();
+        }
         // The libraries check nothing else, so all their errors mean this.
         _ => return "the handshake is not signed with the certificate's key".to_owned(),
     };

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use rustls::ServerConnection;
 use rustls::client::ResolvesClientCert;
-use rustls::pki_types::CertificateDer;
+use rustls::pki_types::{CertificateDer, UnixTime};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
@@ -20,9 +20,10 @@ use tokio_rustls::client::TlsStream;
 
 use super::connector::Connector;
 use super::enrolled::{Part, is_client_agent};
+use super::members::{Listing, MemberVerifier, Members, Stranger};
 use super::verifier::{Name, Verifier};
-use super::x509::{Certificate, Refusal, check_host};
-use super::{SettingsError, TlsError, authorities, certificates, provider, read_identity, server};
+use super::x509::{Certificate, Purpose, Refusal, check_host};
+use super::{SettingsError, TlsError, authorities, certificates, configs, provider, read_identity, server, versions};
 
 /// TLS settings for RPC.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -69,6 +70,9 @@ impl Settings {
     }
 
     fn read(&self, part: &Part) -> Result<Rules, SettingsError> {
+        if let Part::Member(members) = part {
+            return self.of_member(members);
+        }
         let name = match &self.outgoing {
             Outgoing::Named(name) => Some(name.clone()),
             Outgoing::Plain | Outgoing::Verified => None,
@@ -84,6 +88,27 @@ impl Settings {
             gateways: if self.uses_gateways && self.has_authorities() { self.for_gateways()? } else { None },
             part: part.clone(),
             name,
+        })
+    }
+
+    fn of_member(&self, members: &Members) -> Result<Rules, SettingsError> {
+        let provider = provider(&self.cipher_suites, &self.ecdh_curves);
+        let versions = versions(self.is_tls13_only);
+        let identity = Arc::new(members.identity.clone());
+        let acceptor = |verifier| {
+            let config = configs::server(Arc::clone(&provider), versions, verifier, identity.clone());
+            config.map(|config| Some(TlsAcceptor::from(Arc::new(config))))
+        };
+
+        let listed = MemberVerifier::new(Some(members.clone()));
+        let client = configs::client(Arc::clone(&provider), versions, listed.clone(), Some(identity.clone()))?;
+        Ok(Rules {
+            verify_incoming: true,
+            acceptor: acceptor(listed)?,
+            enrollment: acceptor(MemberVerifier::new(None))?,
+            connector: Some(Connector::judged_by(client)),
+            part: Part::Member(members.clone()),
+            ..Rules::default()
         })
     }
 
@@ -151,7 +176,7 @@ pub struct Policy {
 struct Rules {
     verify_incoming: bool,
     acceptor: Option<TlsAcceptor>,
-    /// Asks for no client certificate.
+    /// Verifies no client certificate.
     enrollment: Option<TlsAcceptor>,
     authorities: Vec<CertificateDer<'static>>,
     part: Part,
@@ -239,17 +264,33 @@ impl Policy {
         Some(Caller { connector: rules.connector.clone()?, name })
     }
 
-    /// Performs the server side of the handshake. Also returns why the client does not count as a server, if it does
-    /// not.
+    /// Performs the server side of the handshake.
     pub(crate) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         stream: S,
-    ) -> io::Result<(tokio_rustls::server::TlsStream<S>, Result<(), String>)> {
+    ) -> io::Result<(tokio_rustls::server::TlsStream<S>, Admitted)> {
         let rules = self.rules.load_full();
         let Some(acceptor) = &rules.acceptor else { return Err(io::Error::other("tls: no certificates configured")) };
         let shaken = acceptor.accept(stream).await?;
-        let passes = rules.verify_server_identity(shaken.get_ref().1);
-        Ok((shaken, passes))
+        let admitted = rules.admit(shaken.get_ref().1)?;
+        Ok((shaken, admitted))
+    }
+}
+
+/// A client after its handshake.
+pub(crate) struct Admitted {
+    /// Why it does not count as a server, if it does not.
+    pub as_server: Result<(), String>,
+    member: Option<(Members, CertificateDer<'static>, Listing)>,
+}
+
+impl Admitted {
+    /// Returns when the client is no longer a member; never in a cluster that is not managed.
+    pub(crate) async fn until_refused(&self) {
+        match &self.member {
+            Some((members, certificate, listing)) => members.until_refused(certificate, *listing).await,
+            None => std::future::pending().await,
+        }
     }
 }
 
@@ -282,6 +323,20 @@ impl Caller {
 }
 
 impl Rules {
+    fn admit(&self, connection: &ServerConnection) -> io::Result<Admitted> {
+        let Part::Member(members) = &self.part else {
+            return Ok(Admitted { as_server: self.verify_server_identity(connection), member: None });
+        };
+
+        // The list may have changed since the handshake began.
+        let chain = connection.peer_certificates().unwrap_or_default();
+        let (shown, others) = chain.split_first().ok_or_else(|| io::Error::other("no certificate"))?;
+        let listing = members.verify(shown, others, Purpose::Client, UnixTime::now()).map_err(io::Error::other)?;
+
+        let as_server = if listing == Listing::Client { Err(Stranger::Client.to_string()) } else { Ok(()) };
+        Ok(Admitted { as_server, member: Some((members.clone(), shown.clone(), listing)) })
+    }
+
     /// The handshake has verified the chain; what remains is the name, which tells a server from a client.
     fn verify_server_identity(&self, connection: &ServerConnection) -> Result<(), String> {
         let shown = connection.peer_certificates().and_then(<[_]>::first);

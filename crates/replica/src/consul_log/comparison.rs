@@ -134,6 +134,7 @@ fn name(record: &Record) -> (String, String) {
         Record::LegacyIntention(_)
         | Record::LockDelay(_)
         | Record::KvExtension(_)
+        | Record::Member(_)
         | Record::Restored(_)
         | Record::FeatureLevel(_)
         | Record::Migration(_)

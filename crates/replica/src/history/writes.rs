@@ -11,6 +11,7 @@ use state::ca::CaCommand;
 use state::catalog::{NodeService, RegisterRequest, SERF_HEALTH};
 use state::health::{CRITICAL, external};
 use state::kv::history::Verb;
+use state::member::MemberCommand;
 use state::session::DESTROY;
 use state::{Command, Index, State, txn};
 use wire::time::GoTime;
@@ -30,6 +31,7 @@ fn is_clients_write(command: &Command, state: &State, wall: GoTime) -> bool {
         | Command::KeyExpiry(_)
         | Command::SystemMetadata(_)
         | Command::Tombstone(_)
+        | Command::Member(MemberCommand::Renew(_) | MemberCommand::Advance(_))
         | Command::Ca(CaCommand::Leaf(_)) => false,
         Command::Ca(CaCommand::Change(_)) => !state.ca_index().is_zero(),
         Command::Autopilot(_) => state.autopilot_config().is_some(),

@@ -111,6 +111,10 @@ pub(super) fn builtin_name(id: &str) -> Option<&'static str> {
 }
 
 impl State {
+    pub(crate) fn acl_policy_id(&self, name: &str) -> Option<String> {
+        self.acl.policy_named(name).map(|policy| policy.id.clone())
+    }
+
     /// The policy of this id.
     #[must_use]
     pub fn acl_policy(&self, id: &str) -> Option<Arc<Policy>> {

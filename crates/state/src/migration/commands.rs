@@ -38,6 +38,7 @@ impl Command {
             Command::ConfigEntryBatch(_) => refuse("a batch of config entries"),
             Command::Acl(AclCommand::Legacy(_)) => refuse("a legacy token"),
             Command::FeatureGate(_) => refuse("a feature gate"),
+            Command::Member(_) => refuse("an expulsion"),
             Command::FeatureLevel(_) => refuse("the feature level"),
             Command::Ca(CaCommand::Change(request)) => {
                 let requests = request.for_consul(state)?.into_iter();

@@ -92,7 +92,10 @@ pub(crate) const TEST_CRATES: &[(&str, &[&str])] = &[
             "wire",
         ],
     ),
-    ("sim", &["acl", "answers", "bridge", "cluster", "disk", "gossip", "local", "replica", "server", "state", "wire"]),
+    (
+        "sim",
+        &["acl", "answers", "bridge", "ca", "cluster", "disk", "gossip", "local", "replica", "server", "state", "wire"],
+    ),
     ("xtask", &["conformance"]),
 ];
 

@@ -17,6 +17,7 @@ const LIBRARIES: &[&str] = &[
     "arrayvec",
     "aws-lc-rs",
     "base64",
+    "data-encoding",
     "blake2",
     "bytes",
     "crc32fast",

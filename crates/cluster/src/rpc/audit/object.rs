@@ -128,6 +128,7 @@ impl Object {
             | Command::FeatureGate(_)
             | Command::Peering(_)
             | Command::FederationState(_)
+            | Command::Member(_)
             | Command::FeatureLevel(_) => Vec::new(),
         }
     }

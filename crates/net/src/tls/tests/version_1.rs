@@ -65,7 +65,7 @@ async fn handshake(client: &Policy, server: &Policy) -> String {
     let near = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     let (far, _) = listener.accept().await.unwrap();
     match tokio::join!(client.caller().unwrap().connect(near), server.accept(far)) {
-        (Ok(_), Ok((_, identity))) => identity.err().unwrap_or_default(),
+        (Ok(_), Ok((_, admitted))) => admitted.as_server.err().unwrap_or_default(),
         (Err(error), _) | (_, Err(error)) => io_error_text(&error),
     }
 }

@@ -1,0 +1,94 @@
+//! Joins a cluster with an invitation.
+//!
+//! Invariants: the secret goes only to a server that the invitation's root vouches for. Nothing is stored for a bad
+//! invitation. The key is stored before it is listed, so a lost answer wastes nothing.
+
+use std::net::SocketAddr;
+
+use bytes::Bytes;
+use ca::PrivateKey;
+use cluster::features::member::{Enroll, Enrolled, Voucher, new_key};
+use net::blocking::DATA_DIRECTORY;
+use net::tls::members::{Listing, Members};
+use state::member::{SERVER_NAME, Ticket, self_signed};
+
+use super::{Host, SERVER_PORT, Stored, ask};
+use crate::pool::resolve_servers;
+
+/// Returns what is stored afterwards. `before_key` runs once the invitation is known to be good.
+pub async fn join(
+    host: &Host,
+    ticket: &Ticket,
+    before_key: impl FnOnce() -> Result<(), String>,
+) -> Result<Stored, String> {
+    let files = host.files.clone();
+    let (stored_key, before) = DATA_DIRECTORY.run(move || Ok::<_, String>((files.key()?, files.stored()?))).await?;
+    let key = match stored_key {
+        Some(key) => key,
+        None => new_key().await.map_err(|error| error.to_string())?,
+    };
+    let pem = key.pem().clone();
+    let visit = Visit::new(host, ticket, key).await?;
+
+    let mut answer = visit.ask(true).await?;
+    if let Enrolled::Admissible(cluster) = &answer {
+        if before.as_ref().is_some_and(|before| before.grant.cluster != *cluster) {
+            return Err(format!("{} belongs to another cluster", host.files.dir.display()));
+        }
+        before_key()?;
+        let files = host.files.clone();
+        DATA_DIRECTORY.run(move || files.write_key(&pem)).await?;
+        answer = visit.ask(false).await?;
+    }
+
+    let grant = match answer {
+        Enrolled::Granted(grant) => *grant,
+        Enrolled::Refused(refusal) => return Err(refusal.to_string()),
+        Enrolled::Admissible(_) => return Err("the server has not listed this host".to_owned()),
+    };
+    // A repeated command changes nothing. The agent keeps its grant current.
+    let is_current =
+        |old: &Stored| old.grant.generation == grant.generation && old.grant.agent_token == grant.agent_token;
+    if let Some(before) = before.filter(is_current) {
+        return Ok(before);
+    }
+
+    let stored = Stored { grant, seeds: ticket.addresses.clone() };
+    let files = host.files.clone();
+    DATA_DIRECTORY.run(move || files.write_stored(&stored).map(|()| stored)).await
+}
+
+struct Visit<'a> {
+    host: &'a Host,
+    ticket: &'a Ticket,
+    servers: Vec<SocketAddr>,
+    tls: Members,
+}
+
+impl<'a> Visit<'a> {
+    async fn new(host: &'a Host, ticket: &'a Ticket, key: PrivateKey) -> Result<Self, String> {
+        let mut errors = Vec::new();
+        let servers = resolve_servers(&ticket.addresses, SERVER_PORT, &mut errors).await;
+        if servers.is_empty() {
+            return Err(format!("the invitation's addresses lead to no server. {}", errors.join("; ")));
+        }
+
+        let pem = key.pem().clone();
+        let certificate = self_signed(key).map_err(|error| error.to_string())?.certificate().pem();
+        let tls = Members::default();
+        tls.identity.set(&certificate, pem.expose()).map_err(|error| error.to_string())?;
+
+        let root = ticket.root;
+        tls.set_list(move |_| Listing::Unknown { root, name: SERVER_NAME });
+        Ok(Visit { host, ticket, servers, tls })
+    }
+
+    async fn ask(&self, is_trial: bool) -> Result<Enrolled, String> {
+        let id = Bytes::copy_from_slice(&self.ticket.id);
+        let secret = Bytes::copy_from_slice(&self.ticket.secret);
+        let voucher = Some(Voucher { id, secret, is_trial });
+
+        let request = Enroll { host: self.host.applicant.clone(), voucher, ..Enroll::default() };
+        ask(&self.servers, &self.tls, self.host.source, &request).await
+    }
+}

@@ -1,0 +1,140 @@
+//! This host as a member of a managed cluster: its key, its grant, and how it keeps that current.
+//!
+//! Not here: the rules (`state::member`), and the servers' side (`cluster::features::member`).
+
+mod files;
+mod joining;
+mod renewal;
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use arc_swap::ArcSwap;
+use ca::PrivateKey;
+use cluster::LocalServer;
+use cluster::features::member::{Enroll, Enrolled};
+use cluster::route::endpoint::Endpoint as _;
+use net::rpc::Dialer;
+use net::tls::enrolled::Part;
+use net::tls::members::{Listing, Members};
+use parking_lot::Mutex;
+use state::member::{Applicant, Grant, SERVER_NAME, Standing, Ticket, key_digest, key_id};
+use tokio::sync::Notify;
+use tokio::time::Instant;
+use wire::msgpack;
+
+pub use self::files::{Files, Stored};
+pub use self::joining::join;
+use crate::Agent;
+
+/// The leader gossips the generation of the keys while running members lack it, or the node ID of a running host that it
+/// does not list. This only makes them ask sooner.
+pub(crate) const HINT: &str = "curule:keys";
+/// For servers that are named without a port.
+const SERVER_PORT: u16 = 8300;
+
+/// What the configuration says about this host.
+#[derive(Clone)]
+pub struct Host {
+    pub files: Files,
+    pub applicant: Applicant,
+    /// `bind_addr`
+    pub source: IpAddr,
+    /// The operator's own `retry_join`.
+    pub retry_join: Vec<String>,
+    /// `cluster.invitation_file`. A host that was forgotten joins again with it.
+    pub invitation: Option<Ticket>,
+}
+
+/// A running member.
+pub struct Membership {
+    host: Host,
+    key: PrivateKey,
+    tls: Members,
+    stored: ArcSwap<Stored>,
+    /// The last generation that the leader has gossiped; zero once it is dealt with.
+    hinted: AtomicU64,
+    woken: Notify,
+    /// The last error of a renewal, and since when they fail.
+    fault: Mutex<Option<(String, Instant)>>,
+}
+
+impl Membership {
+    /// Makes `tls` use the stored certificate and list.
+    pub fn new(host: Host, key: PrivateKey, stored: Stored, tls: Members) -> Result<Self, String> {
+        tls.identity.set(&stored.grant.chain, key.pem().expose()).map_err(|error| error.to_string())?;
+        trust(&tls, stored.grant.clone(), None);
+
+        let stored = ArcSwap::from_pointee(stored);
+        Ok(Membership { host, key, tls, stored, hinted: 0.into(), woken: Notify::new(), fault: Mutex::default() })
+    }
+
+    #[must_use]
+    pub fn stored(&self) -> Arc<Stored> {
+        self.stored.load_full()
+    }
+}
+
+impl Agent {
+    /// Call it before the agent's ports open.
+    pub fn set_membership(&self, membership: Arc<Membership>) {
+        trust(&membership.tls, membership.stored().grant.clone(), self.cluster().server().cloned());
+        let _ = self.shared.membership.set(membership);
+    }
+
+    #[must_use]
+    pub fn is_managed(&self) -> bool {
+        self.shared.membership.get().is_some()
+    }
+
+    /// Whether a caller at this address may not use the default token. The cluster gives that to the host's own programs.
+    #[must_use]
+    pub fn withholds_default_token(&self, caller: Option<IpAddr>) -> bool {
+        let Some(membership) = self.shared.membership.get() else { return false };
+        let is_granted = || self.with_own_tokens(|own| own.default == membership.stored.load().grant.default_token);
+
+        caller.is_some_and(|address| !address.to_canonical().is_loopback()) && is_granted()
+    }
+
+    pub(crate) fn take_key_hint(&self, payload: &[u8]) {
+        let Some(membership) = self.shared.membership.get() else { return };
+        let generation = match payload.try_into() {
+            Ok(bytes) => u64::from_be_bytes(bytes),
+            Err(_) if payload == self.settings().node_id.as_bytes() => u64::MAX,
+            Err(_) => return,
+        };
+
+        membership.hinted.store(generation, Ordering::Relaxed);
+        membership.woken.notify_one();
+    }
+}
+
+/// A server also judges by its state, as that is at each handshake.
+fn trust(tls: &Members, grant: Grant, server: Option<LocalServer>) {
+    tls.set_list(move |key| {
+        let state = server.as_ref().map(|server| server.state());
+        match grant.standing(&key_id(key), state.as_deref()) {
+            Standing::Server => Listing::Server,
+            Standing::Client => Listing::Client,
+            Standing::Expelled => Listing::Expelled,
+            Standing::Unknown { root } => Listing::Unknown { root: key_digest(&root), name: SERVER_NAME },
+        }
+    });
+}
+
+/// Asks one server after another, until one has an answer from the leader.
+async fn ask(servers: &[SocketAddr], tls: &Members, source: IpAddr, request: &Enroll) -> Result<Enrolled, String> {
+    let policy = net::tls::rpc::Settings::default().load_as(&Part::Member(tls.clone()));
+    let dialer = Dialer { source: Some(source), ..policy.map_err(|error| error.to_string())?.into() };
+    let args = msgpack::to_vec(request).map_err(|error| error.to_string())?;
+
+    let mut errors = Vec::new();
+    for &server in servers {
+        match net::rpc::enroll(server, &dialer, Enroll::SPEC.name, &args).await {
+            Ok(answer) => return msgpack::from_slice(&answer).map_err(|error| error.to_string()),
+            Err(error) => errors.push(format!("{server}: {error}")),
+        }
+    }
+    Err(errors.join("; "))
+}

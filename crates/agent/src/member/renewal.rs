@@ -1,0 +1,276 @@
+//! Keeps a member's grant current.
+//!
+//! It asks the leader at its start, when its certificate is due, when the keys have changed, and while it finds no server
+//! in gossip or cannot write to the catalog: it may have missed a rotation, or have been forgotten.
+//!
+//! Invariants: a generation is confirmed only after its keys are in use. A full disk does not stop a renewal.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use ca::Certificate;
+use cluster::features::member::{Enroll, Enrolled};
+use cluster::{Backoff, LocalServer};
+use gossip::serf::consul;
+use gossip::serf::member::MemberStatus;
+use net::blocking::DATA_DIRECTORY;
+use rand::seq::{IteratorRandom as _, SliceRandom as _};
+use server::wall_clock;
+use state::member::{Grant, Refusal, is_due, key_id};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{HINT, Membership, SERVER_PORT, Stored, ask, join, trust};
+use crate::Agent;
+use crate::pool::resolve_servers;
+
+const LOG: &str = "agent.cluster";
+const TICK: Duration = Duration::from_secs(1);
+/// A server looks more often, because it closes the connections of expelled hosts.
+const SERVER_TICK: Duration = Duration::from_millis(200);
+/// After a failure, and after a renewal that has left its reason in place.
+const RETRY: Backoff = Backoff::millis(500, 10_000);
+const FUTILE: Backoff = Backoff::millis(500, 60_000);
+/// How long a failure must last before it is reported. Servers restart.
+const FAULT_PATIENCE: Duration = Duration::from_secs(30);
+const SYNC_PATIENCE: Duration = Duration::from_secs(1);
+const HINT_INTERVAL: Duration = Duration::from_secs(3);
+/// A renewal does not wait longer for the disk.
+const STORE_WAIT: Duration = Duration::from_secs(5);
+
+impl Membership {
+    /// Runs until the agent stops. `reload` is called when the agent's tokens have changed.
+    pub async fn keep_current<F: Future>(&self, agent: &Agent, reload: impl Fn() -> F) {
+        agent.set_gossip_keys(&self.stored().grant.gossip).await;
+
+        tokio::select! {
+            () = self.keep_renewed(agent, reload) => {}
+            () = self.follow_state(agent) => {}
+            () = agent.stopped() => {}
+        }
+    }
+
+    async fn keep_renewed<F: Future>(&self, agent: &Agent, reload: impl Fn() -> F) {
+        let mut confirmed = None;
+        let mut attempts = 0;
+
+        loop {
+            let before = self.stored();
+            let has_news = confirmed != Some(before.grant.generation) || self.knows_newer(agent, &before.grant);
+            let is_in_trouble = self.fault.lock().is_some()
+                || is_alone(agent, &before.grant)
+                || *agent.shared.sync_lag.borrow() >= SYNC_PATIENCE;
+            if !has_news && !is_in_trouble && !is_due(before.grant.dates, now()) {
+                attempts = 0;
+                let _ = timeout(TICK, self.woken.notified()).await;
+                continue;
+            }
+
+            self.hinted.store(0, Ordering::Relaxed);
+            self.certify_itself(agent, &before.grant);
+            let renewed = self.renew(agent, &before).await;
+            self.note(renewed.as_ref().err());
+
+            let after = self.stored();
+            let tokens = |grant: &Grant| [grant.agent_token.clone(), grant.default_token.clone()];
+            if tokens(&after.grant) != tokens(&before.grant) {
+                // It may have joined again, and the leader then has a new record.
+                confirmed = None;
+                reload().await;
+                continue;
+            }
+
+            attempts += 1;
+            if renewed.is_err() {
+                sleep(RETRY.pause(attempts, rand::random())).await;
+            } else if confirmed.replace(before.grant.generation) == Some(after.grant.generation) {
+                let _ = timeout(FUTILE.pause(attempts, rand::random()), self.woken.notified()).await;
+            }
+        }
+    }
+
+    fn knows_newer(&self, agent: &Agent, grant: &Grant) -> bool {
+        let hinted = self.hinted.load(Ordering::Relaxed);
+        let applied = agent.cluster().server().and_then(|server| Some(server.state().authority()?.generation));
+
+        hinted != 0 && hinted != grant.generation || applied.is_some_and(|applied| applied > grant.generation)
+    }
+
+    /// A server that others do not know yet needs a valid certificate to elect a leader with them.
+    fn certify_itself(&self, agent: &Agent, grant: &Grant) {
+        let Some(state) = agent.cluster().server().map(|server| server.state()) else { return };
+        let authority = state.authority().filter(|authority| authority.generation >= grant.generation);
+        let member = state.member(&key_id(&self.key.public_digest()));
+        let shown = self.tls.identity.certificate().and_then(|der| Certificate::from_der(&der).ok());
+
+        if let (Some(authority), Some(member), Some(shown)) = (authority, member, shown)
+            && let Ok(certificate) = authority.certify(member, shown, rand::random(), now())
+        {
+            let _ = self.tls.identity.set(&authority.chain_of(member, &certificate), self.key.pem().expose());
+        }
+    }
+
+    async fn renew(&self, agent: &Agent, before: &Stored) -> Result<(), String> {
+        let request =
+            Enroll { host: self.host.applicant.clone(), generation: before.grant.generation, ..Enroll::default() };
+        let known = known_servers(agent, &before.grant);
+        let mut answer = ask(&known, &self.tls, self.host.source, &request).await;
+
+        if answer.is_err() {
+            let mut seeded = self.seeded_servers(before, known.first().map_or(SERVER_PORT, SocketAddr::port)).await;
+            seeded.retain(|server| !known.contains(server));
+            answer = ask(&seeded, &self.tls, self.host.source, &request).await.or(answer);
+        }
+
+        let stored = match (answer?, &self.host.invitation) {
+            (Enrolled::Granted(grant), _) => Stored { grant: *grant, seeds: before.seeds.clone() },
+            (Enrolled::Refused(Refusal::NotAMember), Some(ticket)) => join(&self.host, ticket, || Ok(())).await?,
+            (Enrolled::Refused(refusal), _) => return Err(refusal.to_string()),
+            (Enrolled::Admissible(_), _) => return Err("the server has sent no certificate".to_owned()),
+        };
+        self.adopt(agent, before, stored).await
+    }
+
+    /// Where the invitation and the configuration lead. The ports in `retry_join` are those of gossip.
+    async fn seeded_servers(&self, stored: &Stored, port: u16) -> Vec<SocketAddr> {
+        let mut servers = resolve_servers(&stored.seeds, SERVER_PORT, &mut Vec::new()).await;
+        let configured = resolve_servers(&self.host.retry_join, port, &mut Vec::new()).await;
+
+        servers.extend(configured.into_iter().map(|server| SocketAddr::new(server.ip(), port)));
+        servers
+    }
+
+    async fn adopt(&self, agent: &Agent, before: &Stored, stored: Stored) -> Result<(), String> {
+        let grant = &stored.grant;
+        self.tls.identity.set(&grant.chain, self.key.pem().expose()).map_err(|error| error.to_string())?;
+        trust(&self.tls, grant.clone(), agent.cluster().server().cloned());
+        agent.set_gossip_keys(&grant.gossip).await;
+
+        if grant.dates != before.grant.dates {
+            let expires = wire::time::GoTime::from_unix(grant.dates[1], 0);
+            tracing::info!(target: LOG, %expires, "renewed the certificate");
+        }
+        if is_alone(agent, grant) {
+            // A server that is off makes this take long.
+            let addresses = Vec::from_iter(grant.gossip_addresses().cloned());
+            let agent = agent.clone();
+            tokio::spawn(async move { agent.join(&addresses, false).await });
+        }
+
+        let stored = Arc::new(stored);
+        self.stored.store(Arc::clone(&stored));
+        if *stored != *before {
+            self.store(stored).await;
+        }
+        Ok(())
+    }
+
+    async fn store(&self, stored: Arc<Stored>) {
+        let files = self.host.files.clone();
+        let key = self.key.pem().clone();
+        let write = move || {
+            // The data directory may have been emptied.
+            if !matches!(files.key(), Ok(Some(_))) {
+                files.write_key(&key)?;
+            }
+            files.write_stored(&stored)
+        };
+
+        if let Ok(Err(error)) = timeout(STORE_WAIT, DATA_DIRECTORY.run(write)).await {
+            tracing::error!(target: LOG, error, "failed to store the certificate and the keys");
+        }
+    }
+
+    fn note(&self, error: Option<&String>) {
+        let mut fault = self.fault.lock();
+        let before = fault.take();
+
+        if let Some(error) = error {
+            if before.as_ref().is_none_or(|(text, _)| text != error) {
+                tracing::warn!(target: LOG, error, "failed to fetch the certificate and the keys, will retry");
+            }
+            *fault = Some((error.clone(), before.map_or_else(Instant::now, |(_, since)| since)));
+        }
+    }
+
+    /// Why renewals have failed for a while.
+    pub(crate) fn lasting_fault(&self) -> Option<String> {
+        self.fault.lock().clone().filter(|(_, since)| since.elapsed() > FAULT_PATIENCE).map(|(text, _)| text)
+    }
+
+    /// On a server: reacts to each new generation, and reminds the members while it leads.
+    async fn follow_state(&self, agent: &Agent) {
+        let Some(server) = agent.cluster().server() else { return std::future::pending().await };
+        let mut seen = None;
+        let mut next_hint = Instant::now();
+
+        loop {
+            let generation = server.state().authority().map(|authority| authority.generation);
+            if std::mem::replace(&mut seen, generation) != generation {
+                trust(&self.tls, self.stored().grant.clone(), Some(server.clone()));
+                self.woken.notify_one();
+                next_hint = Instant::now();
+            }
+            if let Some(generation) = generation.filter(|_| server.is_leader() && next_hint <= Instant::now()) {
+                next_hint = Instant::now() + HINT_INTERVAL;
+                remind(agent, server, generation).await;
+            }
+            sleep(SERVER_TICK).await;
+        }
+    }
+}
+
+async fn remind(agent: &Agent, server: &LocalServer, generation: u64) {
+    let state = server.state();
+    if state.members_behind().next().is_some() {
+        let _ = agent.gossip_event(HINT.to_owned(), generation.to_be_bytes().to_vec().into()).await;
+    }
+
+    // A host that was forgotten may return without having noticed anything.
+    let members = agent.lan_view().unwrap_or_default();
+    let known: BTreeSet<_> = state.members().chain(state.expelled_members()).map(|it| it.node_id.as_str()).collect();
+    let alive = members.iter().filter(|member| member.status == MemberStatus::Alive).map(|member| member.tag("id"));
+    let unlisted = alive.filter(|id| !id.is_empty() && !known.contains(id)).choose(&mut rand::rng());
+    if let Some(id) = unlisted {
+        let _ = agent.gossip_event(HINT.to_owned(), id.as_bytes().to_vec().into()).await;
+    }
+
+    // An expelled host fails in gossip once it lacks the key.
+    for member in members.iter().filter(|member| member.status == MemberStatus::Failed) {
+        if state.expelled_members().any(|gone| gone.node_id.eq_ignore_ascii_case(member.tag("id"))) {
+            let (agent, name) = (agent.clone(), member.name.clone());
+            tokio::spawn(async move { agent.force_leave(&name, true, false).await });
+        }
+    }
+}
+
+/// The other servers that gossip sees, by their addresses for RPC.
+fn live_servers(agent: &Agent) -> Vec<SocketAddr> {
+    let members = agent.lan_view().unwrap_or_default();
+    let own = &agent.settings().node_name;
+    let alive = members.iter().filter(|member| member.status == MemberStatus::Alive && member.name != *own);
+
+    alive.filter_map(consul::server).map(|server| server.address).collect()
+}
+
+fn is_alone(agent: &Agent, grant: &Grant) -> bool {
+    grant.gossip_addresses().next().is_some() && live_servers(agent).is_empty()
+}
+
+/// The live ones first. Gossip may list a server that was expelled: its key is refused.
+fn known_servers(agent: &Agent, grant: &Grant) -> Vec<SocketAddr> {
+    let mut servers = live_servers(agent);
+    servers.shuffle(&mut rand::rng());
+
+    let own = agent.cluster().server().map(|server| &server.config().address);
+    for address in own.into_iter().chain(grant.servers.iter().map(|server| &server.addresses.rpc)) {
+        servers.extend(address.parse::<SocketAddr>().ok().filter(|address| !servers.contains(address)));
+    }
+    servers
+}
+
+fn now() -> i64 {
+    wall_clock().unix_seconds()
+}

@@ -1,0 +1,89 @@
+//! `/v1/operator/cluster`. Consul has no such routes.
+
+use cluster::features::member::{ClusterStatus, Expel, Invite, Revoke, Rotate};
+use serde::de::DeserializeOwned;
+
+use crate::Api;
+use crate::http::{Caller, Facts, Failure, Guard, Reply, Request, Route, decode};
+
+const INVITATION: &str = "/v1/operator/cluster/invitation/";
+const STRICT: Facts = Facts::PLAIN.writing_only_with(&[]);
+
+/// The routes of this concept.
+#[must_use]
+pub fn routes() -> Vec<Route> {
+    vec![
+        Route {
+            pattern: "/v1/operator/cluster",
+            methods: &["GET"],
+            guard: Guard::Executed,
+            facts: Facts::PLAIN,
+            handler: |api, _, caller| Box::pin(status(api, caller)),
+        },
+        Route {
+            pattern: "/v1/operator/cluster/invite",
+            methods: &["POST"],
+            guard: Guard::Executed,
+            facts: STRICT,
+            handler: |api, req, caller| Box::pin(invite(api, req, caller)),
+        },
+        Route {
+            pattern: INVITATION,
+            methods: &["DELETE"],
+            guard: Guard::Executed,
+            facts: STRICT,
+            handler: |api, req, caller| Box::pin(revoke(api, req, caller)),
+        },
+        Route {
+            pattern: "/v1/operator/cluster/expel",
+            methods: &["POST"],
+            guard: Guard::Executed,
+            facts: STRICT,
+            handler: |api, req, caller| Box::pin(expel(api, req, caller)),
+        },
+        Route {
+            pattern: "/v1/operator/cluster/rotate",
+            methods: &["POST"],
+            guard: Guard::Executed,
+            facts: STRICT,
+            handler: |api, _, caller| Box::pin(rotate(api, caller)),
+        },
+    ]
+}
+
+async fn status(api: &Api, caller: &Caller) -> Result<Reply, Failure> {
+    Ok(Reply::json(&caller.cluster(api).run(&ClusterStatus {}, &caller.may).await?))
+}
+
+async fn invite(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
+    let request = Invite { terms: body(req).await? };
+    Ok(Reply::json(&caller.cluster(api).run(&request, &caller.may).await?))
+}
+
+async fn revoke(api: &Api, req: &Request, caller: &Caller) -> Result<Reply, Failure> {
+    caller.cluster(api).run(&Revoke { id: req.rest(INVITATION).to_owned() }, &caller.may).await?;
+    Ok(Reply::json(&true))
+}
+
+async fn expel(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
+    let request: Expel = body(req).await?;
+
+    // This agent's pool says nothing about another datacenter.
+    let members = api.agent.members(false).filter(|_| caller.elsewhere.is_none()).unwrap_or_default();
+    let gossiped = members.into_iter().find(|member| member.name.eq_ignore_ascii_case(&request.node));
+    let gossiped_id = gossiped.and_then(|mut member| member.tags.remove("id")).unwrap_or_default();
+
+    let mut expelled = caller.cluster(api).run(&Expel { gossiped_id, ..request }, &caller.may).await?;
+    expelled.own_agent = caller.elsewhere.is_none() && expelled.nodes.contains(&api.settings.node_name);
+    Ok(Reply::json(&expelled))
+}
+
+async fn rotate(api: &Api, caller: &Caller) -> Result<Reply, Failure> {
+    caller.cluster(api).run(&Rotate {}, &caller.may).await?;
+    Ok(Reply::json(&true))
+}
+
+async fn body<T: DeserializeOwned>(req: &mut Request) -> Result<T, Failure> {
+    decode::strict(&decode::whole(req).await?)
+        .map_err(|error| Failure::bad_request(format!("Request decode failed: {error}")))
+}

@@ -1,0 +1,2 @@
+//! The members of a managed cluster, and their invitations.
+pub mod http;

@@ -1,0 +1,122 @@
+//! `cluster invite`: makes, lists and revokes invitations.
+
+use go::flags::{Flag, Kind};
+use serde::Deserialize;
+use state::member::{InvitationStatus, Terms};
+
+use super::status::fetch;
+use crate::client::{CLIENT, Path, Request};
+use crate::text::{seconds, table};
+use crate::{Command, Exit, Invocation};
+
+const TERMS: &[Flag] = &[
+    Flag::new("server", Kind::Bool, "The host becomes a server."),
+    Flag::new("node", Kind::Text, "The host's node name. Without it, the host chooses one."),
+    Flag::new("service", Kind::List, "A service that the host's programs may register. Can be repeated."),
+    Flag::new("policy", Kind::List, "A further ACL policy for the host's programs, by name. Can be repeated."),
+    Flag::new("ttl", Kind::Duration, "How long the invitation lasts.").or("1h"),
+    Flag::new("uses", Kind::Uint, "How many hosts may join with it; 0 for any number.").or("1"),
+    Flag::new("group", Kind::Text, "The group of these client agents, for autoscaling."),
+    Flag::new("node-prefix", Kind::Text, "How the node names must begin."),
+    Flag::new("forget-after", Kind::Duration, "Removes a member of the group that was off for this long."),
+    Flag::new(
+        "replace",
+        Kind::Bool,
+        "The host may take the name of this node, or of one in the group, if that is off.",
+    ),
+    Flag::new(
+        "addr",
+        Kind::List,
+        "Where the host finds a server's RPC port, written as for retry_join. Can be repeated.",
+    ),
+    Flag::new("auth-method", Kind::Text, "Not supported yet."),
+];
+const OTHERS: &[Flag] = &[
+    Flag::new("list", Kind::Bool, "Lists the open invitations."),
+    Flag::new("revoke", Kind::Text, "Revokes the invitation with this ID. Its members stay."),
+];
+
+pub(super) const INVITE: Command = Command {
+    path: "cluster invite",
+    synopsis: "Prints an invitation for a new host",
+    shape: "[options]",
+    about: "Prints an invitation for `cluster join`. Keep it secret until it is used. It needs acl:write\nand \
+            operator:write.",
+    flags: &[TERMS, OTHERS, CLIENT],
+    run: Some(run),
+};
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Invited {
+    invitation: String,
+    status: InvitationStatus,
+}
+
+fn run(invocation: &mut Invocation<'_>) -> Exit {
+    invocation.at_most(0)?;
+    let given = |flags: &[Flag]| flags.iter().filter(|flag| invocation.parsed.given(flag.name).is_some()).count();
+    if given(OTHERS) > 1 || given(OTHERS) == 1 && given(TERMS) > 0 {
+        return Err("-list and -revoke take no other options of an invitation".into());
+    }
+    if invocation.parsed.given("auth-method").is_some() {
+        return Err("-auth-method is not supported yet".into());
+    }
+
+    match invocation.parsed.given("revoke").map(str::to_owned) {
+        Some(id) => revoke(invocation, &id),
+        None if invocation.parsed.bool("list") => list(invocation),
+        None => invite(invocation),
+    }
+}
+
+fn invite(invocation: &mut Invocation<'_>) -> Exit {
+    const WORDS: &str = "Error making the invitation";
+    let parsed = &invocation.parsed;
+    let terms = Terms {
+        server: parsed.bool("server"),
+        node: parsed.text("node").to_owned(),
+        node_prefix: parsed.text("node-prefix").to_owned(),
+        group: parsed.text("group").to_owned(),
+        services: parsed.list("service"),
+        policies: parsed.list("policy"),
+        uses: parsed.uint("uses"),
+        ttl: invocation.duration("ttl"),
+        forget_after: invocation.duration("forget-after"),
+        replace: parsed.bool("replace"),
+        addresses: parsed.list("addr"),
+    };
+    let request = Request::post("/v1/operator/cluster/invite").json(&terms).map_err(|it| format!("{WORDS}: {it}"))?;
+    let Invited { invitation, status } = invocation.ask_json(request, WORDS)?;
+
+    // Only the invitation goes to standard output, for pipes.
+    invocation.io.say(invitation);
+    invocation.io.complain(format_args!(
+        "\nThe invitation {} ends at {}. On the new host, run this and paste it:\n\n    {} cluster join -bind=ADDRESS -",
+        status.id,
+        seconds(Some(status.expires)),
+        invocation.program.name
+    ));
+    Ok(0)
+}
+
+fn list(invocation: &mut Invocation<'_>) -> Exit {
+    let row = |InvitationStatus { id, terms, used, expires }| {
+        let uses = if terms.uses == 0 { "any".to_owned() } else { terms.uses.to_string() };
+        let role = if terms.server { "server" } else { "client" };
+        let node = if terms.node.is_empty() { format!("{}*", terms.node_prefix) } else { terms.node };
+        let used = format!("{used} of {uses}");
+        [id, role.to_owned(), node, terms.group, terms.services.join(","), used, seconds(Some(expires))]
+    };
+    let rows = fetch(invocation)?.invitations.into_iter().map(row);
+
+    invocation.io.say(table(["ID", "Role", "Node", "Group", "Services", "Used", "Ends"], rows));
+    Ok(0)
+}
+
+fn revoke(invocation: &mut Invocation<'_>, id: &str) -> Exit {
+    invocation
+        .ask(Request::delete(Path::to("/v1/operator/cluster/invitation/", id)), "Error revoking the invitation")?;
+    invocation.io.say(format_args!("Revoked the invitation {id}. Hosts that have joined with it stay."));
+    Ok(0)
+}

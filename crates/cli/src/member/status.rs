@@ -1,0 +1,126 @@
+//! `cluster status` and `cluster rotate`.
+
+use std::time::{Duration, Instant};
+
+use go::flags::{Flag, Kind};
+use state::member::{MemberStatus, Status};
+
+use crate::client::{CLIENT, Request};
+use crate::text::{indented, seconds, table};
+use crate::{Command, CommandError, Exit, Invocation};
+
+const ROUTE: &str = "/v1/operator/cluster";
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+pub(super) const WAIT: Flag =
+    Flag::new("wait", Kind::Duration, "How long to wait until the running members have the new keys.").or("1m");
+
+pub(super) const STATUS: Command = Command {
+    path: "cluster status",
+    synopsis: "Lists the members and their certificates",
+    shape: "[options]",
+    about: "Lists each member, when its certificate ends, and whether it has the current keys.",
+    flags: &[&[Flag::new("format", Kind::Text, "Output format {pretty|json}").or("pretty")], CLIENT],
+    run: Some(status),
+};
+
+pub(super) const ROTATE: Command = Command {
+    path: "cluster rotate",
+    synopsis: "Replaces the cluster's root certificate and gossip key",
+    shape: "[options]",
+    about: "Replaces the cluster's root and gossip key while all agents go on. Hosts that are off fetch\nthem at their \
+            next start.",
+    flags: &[&[WAIT], CLIENT],
+    run: Some(rotate),
+};
+
+pub(super) fn fetch(invocation: &mut Invocation<'_>) -> Result<Status, CommandError> {
+    invocation.ask_json(Request::get(ROUTE), "Error reading the members")
+}
+
+fn status(invocation: &mut Invocation<'_>) -> Exit {
+    invocation.at_most(0)?;
+    let is_json = match invocation.parsed.text("format") {
+        "pretty" => false,
+        "json" => true,
+        other => return Err(format!("Unknown format: {other}").into()),
+    };
+    let status = fetch(invocation)?;
+    if is_json {
+        invocation.io.say(indented(&wire::json::to_string(&status).map_err(|error| error.to_string())?, "  "));
+        return Ok(0);
+    }
+
+    let rows = status.members.iter().chain(&status.expelled).map(row);
+    invocation.io.say(table(["Node", "ID", "Role", "Group", "Status", "Keys", "Certificate ends"], rows));
+    invocation.io.say(match status {
+        Status { managed: false, .. } => {
+            "\nThis cluster was set up by hand, so only expelled hosts are listed.".to_owned()
+        }
+        Status { rotating: true, .. } => "\nA rotation of the gossip key is under way.".to_owned(),
+        _ => format!("\nThe root is from {}.", seconds(status.root_created)),
+    });
+    Ok(0)
+}
+
+fn row(member: &MemberStatus) -> [String; 7] {
+    let role = if member.server { "server" } else { "client" };
+    let (status, keys) = match member {
+        MemberStatus { expelled_at: Some(_), .. } => ("expelled", ""),
+        _ => (if member.running { "running" } else { "off" }, if member.current { "current" } else { "behind" }),
+    };
+    let overdue = if member.renewal_overdue { " (renewal overdue)" } else { "" };
+    let ends = member.certificate_expires.map(|end| seconds(Some(end)) + overdue).unwrap_or_default();
+
+    [
+        member.node.clone(),
+        format!("{:.8}", member.id),
+        role.to_owned(),
+        member.group.clone(),
+        status.to_owned(),
+        keys.to_owned(),
+        ends,
+    ]
+}
+
+fn rotate(invocation: &mut Invocation<'_>) -> Exit {
+    invocation.at_most(0)?;
+    invocation.ask(Request::post("/v1/operator/cluster/rotate"), "Error rotating the keys")?;
+    invocation.io.say("The root is replaced. Take a backup now: hosts do not trust a restore of an earlier one.");
+
+    await_rotation(invocation)
+}
+
+/// Waits until the old gossip key is out of use, and names the hosts that lack the new keys.
+pub(super) fn await_rotation(invocation: &mut Invocation<'_>) -> Exit {
+    let wait = invocation.duration("wait").to_std();
+    let started = Instant::now();
+    let is_done = |status: &Status| !status.rotating && status.members.iter().all(|it| it.current || !it.running);
+
+    let status = loop {
+        // The leader may change meanwhile.
+        let status = fetch(invocation);
+        if status.as_ref().is_ok_and(is_done) || started.elapsed() >= wait {
+            break status?;
+        }
+        invocation.block_on(async |_| tokio::time::sleep(POLL_INTERVAL).await)?;
+    };
+
+    let behind = |running| {
+        let members = status.members.iter().filter(|member| !member.current && member.running == running);
+        Some(members.map(|member| member.node.as_str()).collect::<Vec<_>>().join(", ")).filter(|it| !it.is_empty())
+    };
+    let name = &invocation.program.name;
+    invocation.io.say(if is_done(&status) {
+        "The gossip key is replaced.".to_owned()
+    } else {
+        format!("The rotation of the gossip key goes on by itself. Watch it with: {name} cluster status")
+    });
+    if let Some(names) = behind(true) {
+        invocation.io.say(format_args!("Not reached yet: {names}"));
+    }
+    if let Some(names) = behind(false) {
+        invocation.io.say(format_args!("Not reached, because they are off: {names}. They catch up at their start."));
+    }
+    Ok(0)
+}

@@ -1,0 +1,136 @@
+//! Joining and renewing, which are one call: a host with a listed key needs no invitation.
+//!
+//! Invariants: the key is the one that the host has proved in its handshake. Each grant follows a write, so a leader that
+//! was cut off gives none.
+
+use std::sync::Arc;
+
+use acl::{Authorizer, Denied, Secret};
+use bytes::Bytes;
+use ca::Certificate;
+use serde::{Deserialize, Serialize};
+use state::State;
+use state::member::{Applicant, Grant, Invitation, Join, MemberCommand, Refusal, Renewal, key_id};
+
+use super::{change, method, new_token_ids, now};
+use crate::route::endpoint::Endpoint;
+use crate::route::handle::{Caller, anonymous};
+use crate::rpc::audit::Object;
+use crate::{Error, LocalServer, MethodSpec};
+
+/// Enough for any IPv6 address with its port.
+const ADDRESS_BYTES_MAX: usize = 128;
+
+/// What a host sends on an enrollment connection.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Enroll {
+    pub host: Applicant,
+    /// The generation of the keys that it uses.
+    pub generation: u64,
+    pub voucher: Option<Voucher>,
+    /// The server that has the host's connection sets these two.
+    pub certificate: Bytes,
+    #[serde(with = "acl::secret::exposed")]
+    pub server_secret: Secret,
+}
+
+/// The secret part of an invitation.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Voucher {
+    pub id: Bytes,
+    pub secret: Bytes,
+    /// Only asks whether the host could join.
+    pub is_trial: bool,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Enrolled {
+    Granted(Box<Grant>),
+    /// The answer to a trial, with the cluster's ID.
+    Admissible(String),
+    Refused(Refusal),
+}
+
+/// Passes a host's request to the leader.
+pub(crate) async fn enroll(server: &LocalServer, request: Enroll, certificate: Bytes) -> Result<Enrolled, Error> {
+    let server_secret = server.state().authority().ok_or(Error::NoLeader)?.server_secret();
+    let request = Enroll { certificate, server_secret, ..request };
+
+    server.route_for(Caller::Task).run_with(Some(server), &request, &anonymous()).await
+}
+
+impl Endpoint for Enroll {
+    const SPEC: MethodSpec = method("Cluster.Enroll").repeatable().without_token();
+    type Part = LocalServer;
+    type Answer = Enrolled;
+
+    fn object(&self) -> Option<Object> {
+        Some(Object::set("member", &self.host.name))
+    }
+
+    async fn run(self, server: &LocalServer, _may: &Arc<dyn Authorizer>) -> Result<Enrolled, Error> {
+        let state = server.state();
+        let authority = state.require_authority()?;
+        if self.server_secret != authority.server_secret() {
+            return Err(Error::Refused(Denied::because("only current servers may call this method").into()));
+        }
+        if self.host.addresses.rpc.len().max(self.host.addresses.gossip.len()) > ADDRESS_BYTES_MAX {
+            return Err(state::Error::failed("the host's address is too long").into());
+        }
+        let shown = Certificate::from_der(&self.certificate)?;
+        let key = key_id(&shown.key_digest());
+
+        let listed = state.member(&key);
+        let shown_invitation =
+            self.voucher.as_ref().and_then(|voucher| state.invitation(&voucher.id, &voucher.secret).ok());
+        if listed.is_none_or(|member| shown_invitation.is_some_and(|invitation| invitation.changes(member))) {
+            let invitation = match self.invitation(&state, &key) {
+                Ok(invitation) => invitation,
+                Err(refusal) => return Ok(Enrolled::Refused(refusal)),
+            };
+            if listed.is_none() && self.voucher.as_ref().is_some_and(|voucher| voucher.is_trial) {
+                return Ok(Enrolled::Admissible(authority.cluster.clone()));
+            }
+
+            let tokens = [new_token_ids(), new_token_ids()];
+            let join = Join::new(&authority.datacenter, invitation, key.clone(), self.host.clone(), tokens, now());
+            if let Err(error) = change(server, MemberCommand::Join(Box::new(join))).await {
+                // Another host may have used the invitation first.
+                let refusal = self.invitation(&server.state(), &key).err();
+                return refusal.filter(|_| matches!(error, Error::Refused(_))).map(Enrolled::Refused).ok_or(error);
+            }
+            tracing::info!(target: "agent.server.cluster", node = self.host.name, invitation = invitation.id, "a host has joined");
+        }
+        self.renew(server, key, shown).await
+    }
+}
+
+impl Enroll {
+    /// The invitation that lets this host join now.
+    fn invitation<'a>(&self, state: &'a State, key: &str) -> Result<&'a Invitation, Refusal> {
+        let voucher = self.voucher.as_ref().ok_or_else(|| state.refusal_of(key))?;
+        let invitation = state.invitation(&voucher.id, &voucher.secret)?;
+
+        state.admit(key, &self.host, invitation, now()).map(|_| invitation)
+    }
+
+    async fn renew(self, server: &LocalServer, key: String, shown: Certificate) -> Result<Enrolled, Error> {
+        let state = server.state();
+        let Some(member) = state.member(&key) else { return Ok(Enrolled::Refused(state.refusal_of(&key))) };
+        let certificate = state.require_authority()?.certify(member, shown, rand::random(), now())?;
+
+        // `cluster join` may be repeated beside a running agent.
+        let (generation, addresses) = match self.voucher {
+            Some(_) => (member.generation, member.addresses.clone()),
+            None => (self.generation, self.host.addresses),
+        };
+        let renewal = Renewal { key: key.clone(), expires: certificate.not_after, generation, addresses };
+        change(server, MemberCommand::Renew(renewal)).await?;
+
+        let state = server.state();
+        let Some(member) = state.member(&key) else { return Ok(Enrolled::Refused(state.refusal_of(&key))) };
+        Ok(Enrolled::Granted(Box::new(Grant::new(&state, state.require_authority()?, member, &certificate))))
+    }
+}

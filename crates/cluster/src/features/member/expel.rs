@@ -1,0 +1,180 @@
+//! Expels a host or a group.
+//!
+//! Invariants: a server leaves Raft's configuration before the new keys enter the log, so it never receives them. The
+//! healthy voters that remain are a majority.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use acl::Authorizer;
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use server::leader::ServerReport;
+use state::member::{Expulsion, Member, MemberCommand, NewKeys};
+use state::{Level, State};
+use tokio::time::timeout;
+use wire::rpc::Empty;
+
+use super::{change, method, new_gossip_key, new_keys, now};
+use crate::route::endpoint::Endpoint;
+use crate::route::handle::anonymous;
+use crate::rpc::audit::{Object, either};
+use crate::rpc::{PING, Remote};
+use crate::{Error, LocalServer, MethodSpec};
+
+/// A rotation may overtake an expulsion, or autopilot may add the server again in between.
+const ATTEMPTS_MAX: usize = 4;
+const PING_WAIT: Duration = Duration::from_secs(3);
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Expel {
+    /// A name or a node ID.
+    pub node: String,
+    pub group: String,
+    /// The node ID that gossip has for this name. A cluster that is not managed has no list of its own.
+    #[serde(rename = "GossipedID")]
+    pub gossiped_id: String,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Expelled {
+    pub managed: bool,
+    pub nodes: Vec<String>,
+    pub server: bool,
+    /// The group of a single host. Its invitation may still be open.
+    pub group: String,
+    /// Whether the agent that was asked is one of them. That agent sets it.
+    pub own_agent: bool,
+}
+
+impl Endpoint for Expel {
+    const SPEC: MethodSpec = method("Cluster.Expel").repeatable();
+    type Part = LocalServer;
+    type Answer = Expelled;
+
+    fn object(&self) -> Option<Object> {
+        Some(Object::delete("member", either(&self.node, &self.group)))
+    }
+
+    async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Expelled, Error> {
+        MemberCommand::authorize(&**may)?;
+        server.require_level(Level::MEMBERS).await?;
+        let state = server.state();
+        let members = self.find(&state, &server.servers_report().await?.servers)?;
+
+        let expelled = Expelled {
+            managed: state.authority().is_some(),
+            nodes: members.iter().map(|member| member.name.clone()).collect(),
+            server: members.iter().any(|member| member.is_server),
+            group: members.first().filter(|_| self.group.is_empty()).map(|it| it.group.clone()).unwrap_or_default(),
+            own_agent: false,
+        };
+        let is_done = !members.is_empty() && members.iter().all(|member| member.expelled_at.is_some());
+        if !is_done || is_in_raft(server, &members) {
+            self.carry_out(server, &members).await?;
+            tracing::warn!(target: "agent.server.cluster", nodes = expelled.nodes.join(","), "expelled");
+        }
+        Ok(expelled)
+    }
+}
+
+impl Expel {
+    fn find(&self, state: &State, servers: &[ServerReport]) -> Result<Vec<Member>, state::Error> {
+        if self.node.is_empty() == self.group.is_empty() {
+            return Err(state::Error::invalid("name either a node or a group"));
+        }
+        if !self.group.is_empty() {
+            state.require_group(&self.group)?;
+            return Ok(state.members().filter(|member| member.group == self.group).cloned().collect());
+        }
+
+        let current = match state.authority() {
+            Some(_) => state.members().find(|member| member.is_called(&self.node)).cloned(),
+            None => self.unlisted(state, servers),
+        };
+        let found = current.or_else(|| state.expelled_members().find(|gone| gone.is_called(&self.node)).cloned());
+        found.map(|member| vec![member]).ok_or_else(|| state::Error::not_found(format!("no member is {:?}", self.node)))
+    }
+
+    /// A host of a cluster that is not managed.
+    fn unlisted(&self, state: &State, servers: &[ServerReport]) -> Option<Member> {
+        let is_meant = |text: &str| text.eq_ignore_ascii_case(&self.node);
+        let in_raft = servers.iter().find(|server| is_meant(&server.name) || is_meant(&server.id));
+        let ids = [
+            in_raft.map(|server| server.id.clone()),
+            Some(self.gossiped_id.clone()),
+            state.node_by_name(&self.node).map(|node| node.id.to_string()),
+            Some(self.node.clone()),
+        ];
+
+        let node_id = ids.into_iter().flatten().find_map(|id| uuid::Uuid::try_parse(&id).ok())?.to_string();
+        let name = in_raft.map(|server| server.name.clone()).filter(|name| !name.is_empty());
+        let name = name.unwrap_or_else(|| self.node.clone());
+        Some(Member { key: node_id.clone(), node_id, name, is_server: in_raft.is_some(), ..Member::default() })
+    }
+
+    async fn carry_out(&self, server: &LocalServer, members: &[Member]) -> Result<(), Error> {
+        let has_server = members.iter().any(|member| member.is_server);
+        let mut result = Err(Error::Busy);
+
+        for _ in 0..ATTEMPTS_MAX {
+            for member in members.iter().filter(|member| member.is_server) {
+                remove_vote(server, member).await?;
+            }
+            let keys = match server.state().authority() {
+                Some(authority) if has_server => Some(new_keys(authority).await?),
+                Some(_) => Some(NewKeys { gossip: new_gossip_key(), root: None }),
+                None => None,
+            };
+
+            // `apply` finds the members of a group, also one that has joined meanwhile.
+            let members_named = if self.group.is_empty() { members.to_vec() } else { Vec::new() };
+            let expulsion = Expulsion { members: members_named, group: self.group.clone(), keys, now: now() };
+            result = match change(server, MemberCommand::Expel(Box::new(expulsion))).await {
+                Ok(()) if is_in_raft(server, members) => Err(Error::Busy),
+                Err(error @ Error::Refused(_)) => Err(error),
+                done => return done,
+            };
+        }
+        result
+    }
+}
+
+fn is_in_raft(server: &LocalServer, members: &[Member]) -> bool {
+    server.raft_configuration().iter().any(|peer| members.iter().any(|member| member.is_called(&peer.id)))
+}
+
+/// Autopilot takes a second to notice that a server has died.
+async fn answers(server: &LocalServer, peer: &ServerReport) -> bool {
+    let Ok(address) = peer.address.parse() else { return false };
+    let remote = Remote { client: server.client().clone(), address, may: anonymous() };
+
+    peer.leader || matches!(timeout(PING_WAIT, remote.ask::<_, Empty>(&PING, &Empty {})).await, Ok(Ok(_)))
+}
+
+async fn remove_vote(server: &LocalServer, member: &Member) -> Result<(), Error> {
+    let servers = server.servers_report().await?.servers;
+    let Some(own) = servers.iter().find(|peer| member.is_called(&peer.id)) else { return Ok(()) };
+
+    let others = servers.iter().filter(|peer| peer.voter && peer.id != own.id);
+    let voters = others.clone().count();
+    let answering = join_all(others.filter(|peer| peer.healthy).map(|peer| answers(server, peer))).await;
+    let healthy = answering.into_iter().filter(|answers| *answers).count();
+    if own.voter && 2 * healthy <= voters {
+        let text = format!(
+            "without {:?}, {healthy} of {voters} voters would be healthy, which is no majority. Add or repair a server \
+             first. Nothing was changed",
+            member.name
+        );
+        return Err(state::Error::failed(text).into());
+    }
+
+    if own.leader {
+        // The route repeats the call at the next leader.
+        server.transfer_leadership(None).await?;
+        return Err(Error::NoLeader);
+    }
+    Ok(server.remove_peer(&own.id).await?)
+}

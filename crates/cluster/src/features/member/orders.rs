@@ -1,0 +1,124 @@
+//! The operator's requests: status, invitations and rotation.
+
+use std::sync::Arc;
+
+use acl::{Authorizer, Need, Resource, Secret};
+use serde::{Deserialize, Serialize};
+use state::member::{Invitation, InvitationStatus, MemberCommand, Status, Terms, Ticket, key_digest};
+use wire::rpc::Empty;
+
+use super::{change, method, new_keys, now};
+use crate::route::endpoint::Endpoint;
+use crate::rpc::audit::Object;
+use crate::{Error, LocalServer, MethodSpec, RateClass};
+
+/// An invitation names at most this many servers, to stay short.
+const ADDRESSES_MAX: usize = 5;
+
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub struct ClusterStatus {}
+
+impl Endpoint for ClusterStatus {
+    const SPEC: MethodSpec = method("Cluster.Status").repeatable().counted_as(RateClass::Read);
+    type Part = LocalServer;
+    type Answer = Status;
+
+    async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Status, Error> {
+        may.require(Need::read(Resource::Operator)).map_err(state::Error::from)?;
+        Ok(server.state().member_status(&**may, now()))
+    }
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Invite {
+    pub terms: Terms,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Invited {
+    /// The word for `cluster join`. It is shown only here.
+    #[serde(with = "acl::secret::exposed")]
+    pub invitation: Secret,
+    pub status: InvitationStatus,
+}
+
+impl Endpoint for Invite {
+    const SPEC: MethodSpec = method("Cluster.Invite");
+    type Part = LocalServer;
+    type Answer = Invited;
+
+    fn made(answer: &Invited) -> Option<Object> {
+        Some(Object::set("invitation", &answer.status.id))
+    }
+
+    async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Invited, Error> {
+        MemberCommand::authorize(&**may)?;
+        let state = server.state();
+        let authority = state.require_authority()?;
+
+        let mut addresses = self.terms.addresses.clone();
+        if addresses.is_empty() {
+            let mut servers: Vec<_> = state.members().filter(|member| member.is_server).collect();
+            servers.sort_by_key(|member| !state.is_running(member));
+            addresses.extend(servers.into_iter().take(ADDRESSES_MAX).map(|member| member.addresses.rpc.clone()));
+        }
+        let ticket = Ticket {
+            id: rand::random(),
+            secret: rand::random(),
+            root: key_digest(&authority.root),
+            is_server: self.terms.server,
+            datacenter: authority.datacenter.clone(),
+            node: self.terms.node.clone(),
+            addresses,
+        };
+
+        let invitation = Invitation::new(&state, self.terms, &ticket.id, &ticket.secret, now())?;
+        let status = invitation.status();
+        change(server, MemberCommand::Invite(Box::new(invitation))).await?;
+        Ok(Invited { invitation: Secret::new(ticket.encode()), status })
+    }
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Revoke {
+    #[serde(rename = "ID")]
+    pub id: String,
+}
+
+impl Endpoint for Revoke {
+    const SPEC: MethodSpec = method("Cluster.Revoke").repeatable();
+    type Part = LocalServer;
+    type Answer = Empty;
+
+    fn object(&self) -> Option<Object> {
+        Some(Object::delete("invitation", &self.id))
+    }
+
+    async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Empty, Error> {
+        MemberCommand::authorize(&**may)?;
+        change(server, MemberCommand::Revoke(self.id)).await.map(|()| Empty {})
+    }
+}
+
+/// Replaces the root, and begins to replace the gossip key.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub struct Rotate {}
+
+impl Endpoint for Rotate {
+    const SPEC: MethodSpec = method("Cluster.Rotate");
+    type Part = LocalServer;
+    type Answer = Empty;
+
+    fn object(&self) -> Option<Object> {
+        Some(Object::new("rotate", "setting", "cluster keys"))
+    }
+
+    async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Empty, Error> {
+        MemberCommand::authorize(&**may)?;
+        let keys = new_keys(server.state().require_authority()?).await?;
+        change(server, MemberCommand::Rotate(Box::new(keys))).await.map(|()| Empty {})
+    }
+}

@@ -1,0 +1,79 @@
+//! `cluster join`: makes this host a member. It can be repeated after any interruption.
+
+use std::io::{BufRead as _, BufReader, Read as _};
+
+use cli::{Command, Exit, Invocation};
+use state::member::{Ticket, TicketError, key_id};
+
+use super::place::{FLAGS, Part, Place, block_on};
+
+/// Far more than an invitation with all its addresses.
+const PASTED_BYTES_MAX: u64 = 1 << 20;
+
+pub(super) const JOIN: Command = Command {
+    path: "cluster join",
+    synopsis: "Makes this host a member, with an invitation",
+    shape: "[options] INVITATION|-|@FILE",
+    about: "Fetches this host's certificate, gossip key and tokens into the data directory, and writes\ncluster.hcl into \
+            the configuration directory. Then start the agent. With '-', the invitation is\nread from standard input, \
+            where other users cannot see it.",
+    flags: &[FLAGS],
+    run: Some(run),
+};
+
+fn run(invocation: &mut Invocation<'_>) -> Exit {
+    let ticket = read_ticket(invocation).map_err(|error| format!("Error reading the invitation: {error}"))?;
+    join(invocation, &ticket).map_err(|error| format!("Error joining the cluster: {error}"))?;
+    Ok(0)
+}
+
+fn join(invocation: &mut Invocation<'_>, ticket: &Ticket) -> Result<(), String> {
+    let part = Part { is_server: ticket.is_server, datacenter: &ticket.datacenter, node: &ticket.node };
+    let place = Place::new(invocation, &part)?;
+    place.require_own_data_dir()?;
+
+    let host = super::host(&place.runtime, &place.node_id, None);
+    let grant = block_on(agent::member::join(&host, ticket, || place.store_node_id()))?.grant;
+    super::check(&place.runtime, &place.node_id, &grant)?;
+
+    let start = place.finish(&invocation.program.name)?;
+    let role = if grant.is_server { "server" } else { "client agent" };
+    if grant.invitation != key_id(&ticket.id) {
+        invocation
+            .io
+            .say("This host is a member already, so the invitation is not used. To change what its programs may do,");
+        invocation.io.say(format_args!("invite it with -node={} -replace.\n", grant.name));
+    }
+    invocation.io.say(format_args!(
+        "{} is a {role} of the cluster. Start it, or restart it if it runs:\n\n    {start}",
+        grant.name
+    ));
+    Ok(())
+}
+
+fn read_ticket(invocation: &mut Invocation<'_>) -> Result<Ticket, String> {
+    // A shell splits an invitation that was pasted with spaces.
+    let given = invocation.parsed.arguments.join(" ");
+    match given.as_str() {
+        "" => Err("it is missing. Pass '-' to paste it".to_owned()),
+        "-" => read_pasted(invocation),
+        _ => Ticket::decode(&invocation.data_bytes(&given)?).map_err(|error| error.to_string()),
+    }
+}
+
+/// Reads until the invitation is complete, so that a terminal needs no Ctrl-D.
+fn read_pasted(invocation: &mut Invocation<'_>) -> Result<Ticket, String> {
+    /// Decoding after each line is quadratic.
+    const LINES_MAX: usize = 4096;
+    let mut input = BufReader::new(invocation.io.input.as_mut().take(PASTED_BYTES_MAX));
+    let mut pasted = Vec::new();
+    let mut result = Err(TicketError::NoInvitation);
+
+    for _ in 0..LINES_MAX {
+        if result.is_ok() || input.read_until(b'\n', &mut pasted).map_err(|error| go::reason(&error))? == 0 {
+            break;
+        }
+        result = Ticket::decode(&pasted);
+    }
+    result.map_err(|error| error.to_string())
+}

@@ -1,0 +1,373 @@
+//! Managed clusters: `cluster init`, `invite`, `join`, `expel` and `rotate`.
+
+use std::fs;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+use std::process::Command;
+
+use conformance::{Agent, Answer, Value, free_port, json};
+use nix::sys::signal::Signal;
+
+use crate::fixture::{FAST, Fixture};
+use crate::harness::{Home, Process, files_in, wait_until};
+
+/// A machine. Its ports outlive its agents, as the addresses in an invitation need.
+struct Host {
+    home: Home,
+    name: &'static str,
+    http: SocketAddr,
+    dns: SocketAddr,
+}
+
+/// The first server, and the operator's token.
+struct Founder {
+    host: Host,
+    agent: Process,
+    token: String,
+}
+
+/// The standard output, or the error output.
+fn curule(words: &[&str]) -> Result<String, String> {
+    let output = Command::new(env!("CARGO_BIN_EXE_curule")).args(words).output().expect("it runs");
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
+    if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+}
+
+#[track_caller]
+fn assert_refused(result: Result<String, String>, reason: &str) {
+    assert!(result.as_ref().is_err_and(|error| error.contains(reason)), "expected {reason:?}: {result:?}");
+}
+
+impl Host {
+    fn new(name: &'static str) -> Self {
+        let home = Home::bare();
+        let [http, dns, server, gossip] = std::array::from_fn(|_| free_port());
+        let ports = format!("http = {http}, dns = {dns}, server = {server}, serf_lan = {gossip}, grpc_tls = -1");
+        let own = format!("{FAST}\nautopilot {{ server_stabilization_time = \"1s\" }}\nports {{ {ports} }}");
+
+        home.write("etc/own.hcl", &own);
+        let [http, dns] = [http, dns].map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
+        Host { home, name, http, dns }
+    }
+
+    fn etc(&self) -> PathBuf {
+        self.home.path().join("etc")
+    }
+
+    /// Runs `cluster init` or `cluster join`.
+    fn set_up(&self, command: &str, more: &[&str]) -> Result<String, String> {
+        let data = format!("-data-dir={}", self.home.data_dir().display());
+        let etc = format!("-config-dir={}", self.etc().display());
+        curule(&[&["cluster", command, "-bind=127.0.0.1", "-node", self.name, &data, &etc], more].concat())
+    }
+
+    fn launch(&self) -> Process {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_curule"));
+        command.arg("agent").arg("-config-dir").arg(self.etc());
+        self.home.spawn(Agent::at(self.http, Some(self.dns)), &command)
+    }
+
+    fn start(&self) -> Process {
+        let runs = || self.home.log().matches("agent running!").count();
+        let before = runs();
+        let agent = self.launch();
+
+        wait_until("the agent runs", || runs() > before);
+        agent
+    }
+
+    fn gossip_keys(&self) -> String {
+        fs::read_to_string(self.home.data_dir().join("serf/local.keyring")).expect("gossip is encrypted")
+    }
+
+    fn identity(&self) -> Vec<Vec<u8>> {
+        let files = [files_in(&self.home.data_dir().join("identity")), files_in(&self.etc())].concat();
+        files.iter().map(|file| fs::read(file).expect("it is a file")).collect()
+    }
+}
+
+impl Founder {
+    fn new(host: Host, more: &[&str]) -> Self {
+        let file = host.home.path().join("admin.token");
+        host.set_up("init", &[&["-token-out", &file.to_string_lossy()], more].concat()).expect("it founds");
+
+        let token = fs::read_to_string(file).expect("it has the token").trim().to_owned();
+        let founder = Founder { agent: host.start(), host, token };
+        wait_until("the first server leads", || founder.get(&founder.agent, "/v1/operator/cluster").code == 200);
+        founder
+    }
+
+    fn get(&self, at: &Agent, path: &str) -> Answer {
+        at.get(path).header("X-Consul-Token", &self.token).send()
+    }
+
+    /// Runs a command of two words.
+    fn order(&self, words: &[&str]) -> Result<String, String> {
+        let address = format!("-http-addr={}", self.host.http);
+        curule(&[&words[..2], &[&address, "-token", &self.token], &words[2..]].concat())
+    }
+
+    fn invite(&self, flags: &[&str]) -> String {
+        self.order(&[&["cluster", "invite"], flags].concat()).expect("it invites")
+    }
+
+    fn add(&self, name: &'static str, flags: &[&str]) -> (Host, Process) {
+        let host = Host::new(name);
+        host.set_up("join", &[&self.invite(flags)]).expect("it joins");
+
+        let agent = host.start();
+        self.await_current(&self.agent, name);
+        (host, agent)
+    }
+
+    fn member(&self, at: &Agent, name: &str) -> Option<Value> {
+        let answer = self.get(at, "/v1/operator/cluster");
+        let status = if answer.code == 200 { answer.json() } else { return Some(Value::Null) };
+        status["Members"].as_array()?.iter().find(|member| member["Node"] == name).cloned()
+    }
+
+    #[track_caller]
+    fn await_current(&self, at: &Agent, name: &str) {
+        let is_current = |member: Value| member["Running"] == true && member["Current"] == true;
+        wait_until(&format!("{name} runs with the current keys"), || self.member(at, name).is_some_and(is_current));
+    }
+
+    #[track_caller]
+    fn await_healthy_voters(&self, at: &Agent, count: usize) {
+        wait_until(&format!("there are {count} healthy voters"), || {
+            let answer = self.get(at, "/v1/operator/autopilot/health");
+            let has_all = |servers: &Vec<Value>| servers.len() == count && servers.iter().all(|it| it["Voter"] == true);
+            answer.code == 200 && answer.json()["Servers"].as_array().is_some_and(has_all)
+        });
+    }
+}
+
+fn register(agent: &Agent, name: &str) -> u16 {
+    agent.put_json("/v1/agent/service/register", &json!({"Name": name, "Port": 80})).send().code
+}
+
+#[test]
+fn a_program_without_a_token_registers_its_service_and_can_do_nothing_else() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let (_host, client) = founder.add("c1", &["-service=web"]);
+
+    assert_eq!([register(&client, "web"), register(&client, "db"), register(&founder.agent, "web")], [200, 403, 403]);
+    client.put("/v1/kv/a", "1").status(403);
+    client.put("/v1/session/create", "").status(403);
+    client.post("/v1/operator/cluster/invite", "{}").status(403);
+    client.put("/v1/acl/bootstrap", "").status(403);
+
+    assert_eq!(founder.agent.get("/v1/health/service/web").json()[0]["Node"]["Node"], "c1");
+    assert_eq!(client.dig("web.service.consul", "A").ask().answer.len(), 1);
+    assert_refused(founder.order(&["keyring", "-install=AAAAAAAAAAAAAAAAAAAAAA=="]), "cluster rotate");
+}
+
+#[test]
+fn deleted_tokens_are_replaced() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let (host, client) = founder.add("c1", &["-service=web"]);
+    host.home.logged("Gossip Encryption: true");
+
+    let tokens = founder.get(&founder.agent, "/v1/acl/tokens").json();
+    let own: Vec<_> =
+        tokens.as_array().unwrap().iter().filter(|it| it["Description"].to_string().contains("member c1")).collect();
+    assert_eq!(own.len(), 2);
+    for token in &own {
+        let path = format!("/v1/acl/token/{}", token["AccessorID"].as_str().unwrap());
+        founder.agent.delete(path).header("X-Consul-Token", &founder.token).status(200);
+    }
+
+    wait_until("it has another default token", || {
+        let answer = client.get("/v1/acl/token/self").send();
+        answer.code == 200 && own.iter().all(|old| old["AccessorID"] != answer.json()["AccessorID"])
+    });
+    assert_eq!(register(&client, "web"), 200);
+}
+
+#[test]
+fn expel_refuses_just_after_another_server_has_died() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let _second = founder.add("s2", &["-server"]);
+    let (_third, s3) = founder.add("s3", &["-server"]);
+    founder.await_healthy_voters(&founder.agent, 3);
+
+    s3.crash();
+    let expel = founder.agent.post("/v1/operator/cluster/expel", r#"{"Node": "s2"}"#);
+    expel.header("X-Consul-Token", &founder.token).status(500);
+    wait_until("the cluster still takes writes", || founder.order(&["kv", "put", "a", "1"]).is_ok());
+    assert!(founder.member(&founder.agent, "s2").is_some());
+}
+
+#[test]
+fn a_bad_invitation_names_its_fault_and_changes_nothing() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let other = Founder::new(Host::new("s1"), &[]);
+    let short = founder.invite(&["-ttl=1s"]);
+    let used = founder.invite(&[]);
+    Host::new("c1").set_up("join", &[&used[..50], &used[50..]]).unwrap();
+
+    let rpc = founder.get(&founder.agent, "/v1/status/leader").json();
+    let foreign = other.invite(&["-addr", rpc.as_str().unwrap()]);
+    wait_until("it has expired", || !founder.order(&["cluster", "invite", "-list"]).unwrap().contains("0 of 1"));
+
+    let host = Host::new("c2");
+    let before = host.identity();
+    for (invitation, reason) in [
+        (&used[..], "used already"),
+        (&used[..used.len() - 3], "mistyped"),
+        (&short, "expired at"),
+        (&foreign, "another cluster"),
+        (&founder.invite(&["-node=c3"]), "for the node \"c3\""),
+    ] {
+        assert_refused(host.set_up("join", &[invitation]), reason);
+        assert!(!host.home.data_dir().exists() && host.identity() == before, "{reason}");
+    }
+}
+
+#[test]
+fn repeating_a_command_changes_nothing_and_another_cluster_is_refused() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let other = Founder::new(Host::new("s1"), &[]);
+    let host = Host::new("c1");
+    let invitation = founder.invite(&[]);
+    host.set_up("join", &[&invitation]).unwrap();
+    founder.await_current(&founder.agent, "s1");
+
+    let before = [founder.host.identity(), host.identity()];
+    founder.host.set_up("init", &[]).unwrap();
+    host.set_up("join", &[&invitation]).unwrap();
+    assert_refused(host.set_up("join", &[&other.invite(&[])]), "belongs to another cluster");
+    assert_refused(host.set_up("init", &["-token-out=unused"]), "has joined the cluster");
+    assert_eq!([founder.host.identity(), host.identity()], before);
+
+    // A wiped server founds no second cluster.
+    other.agent.crash();
+    fs::remove_dir_all(other.host.home.data_dir()).unwrap();
+    assert_eq!(other.host.launch().wait(), 1);
+    other.host.home.logged("has no identity");
+}
+
+#[test]
+fn an_expelled_leader_gets_nothing_more_and_a_host_that_was_off_catches_up() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    assert_refused(founder.order(&["cluster", "expel", "s1"]), "no majority");
+    let (sleeper, asleep) = founder.add("c1", &[]);
+    asleep.crash();
+
+    let (second, s2) = founder.add("s2", &["-server"]);
+    let _third = founder.add("s3", &["-server"]);
+    founder.await_healthy_voters(&s2, 3);
+    let old_keys = second.gossip_keys();
+
+    let address = format!("-http-addr={}", second.http);
+    let said = curule(&["cluster", "expel", &address, "-token", &founder.token, "s1"]).unwrap();
+    assert!(said.contains("ALL ACL TOKENS") && said.contains("gossip key is replaced"), "{said}");
+    s2.put("/v1/kv/later", "1").header("X-Consul-Token", &founder.token).status(200);
+
+    founder.host.home.logged("failed to fetch the certificate");
+    assert_ne!(founder.get(&founder.agent, "/v1/kv/later?stale").code, 200);
+    founder.await_healthy_voters(&s2, 2);
+    assert_eq!(founder.host.gossip_keys(), old_keys);
+    assert_ne!(second.gossip_keys(), old_keys);
+
+    // It knows only the expelled server, so it needs an invitation for the addresses of the others.
+    let peers = founder.get(&s2, "/v1/status/peers").json();
+    sleeper.set_up("join", &[&curule(&["cluster", "invite", &address, "-token", &founder.token]).unwrap()]).unwrap();
+    let client = sleeper.start();
+    founder.await_current(&s2, "c1");
+    assert_eq!(founder.get(&client, "/v1/status/peers").json(), peers);
+}
+
+#[test]
+fn a_host_that_has_missed_rotations_returns_by_itself() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let (host, agent) = founder.add("c1", &["-service=web"]);
+    agent.crash();
+
+    for _ in 0..2 {
+        assert!(founder.order(&["cluster", "rotate"]).unwrap().contains("are off: c1"));
+    }
+    let agent = host.start();
+    founder.await_current(&founder.agent, "c1");
+    assert_eq!(register(&agent, "web"), 200);
+}
+
+#[test]
+fn a_backup_restores_onto_a_new_machine_and_client_agents_follow() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let (_host, client) = founder.add("c1", &["-service=web"]);
+    founder.order(&["kv", "put", "a", "kept"]).unwrap();
+    let backup = founder.host.home.path().join("backup.snap").display().to_string();
+    founder.order(&["snapshot", "save", &backup]).unwrap();
+
+    // A restore into the running cluster keeps the member that has joined since.
+    let (_later_host, later) = founder.add("c2", &["-service=db"]);
+    founder.order(&["snapshot", "restore", &backup]).unwrap();
+    assert_eq!(register(&later, "db"), 200);
+
+    founder.agent.crash();
+    let machine = Host { http: founder.host.http, ..Host::new("s9") };
+    fs::copy(founder.host.etc().join("own.hcl"), machine.etc().join("own.hcl")).unwrap();
+    let restored = Founder::new(machine, &["-restore", &backup]);
+
+    restored.await_current(&restored.agent, "c1");
+    wait_until("the old token reads the old key", || {
+        client.get("/v1/kv/a?raw").header("X-Consul-Token", &founder.token).send().text() == "kept"
+    });
+    assert_eq!(restored.member(&restored.agent, "c2"), None);
+}
+
+#[test]
+fn an_image_joins_with_the_invitation_of_its_group_and_again_after_it_was_forgotten() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let invitation =
+        founder.invite(&["-group=web", "-node-prefix=web-", "-service=web", "-uses=0", "-forget-after=8s"]);
+    let host = Host::new("web-1");
+    let file = host.home.write("invitation", &invitation);
+    let image = json!({"node_name": host.name, "bind_addr": "127.0.0.1", "data_dir": host.home.data_dir(), "cluster": {"invitation_file": file}});
+    host.home.write("etc/image.json", &image.to_string());
+
+    let agent = host.start();
+    founder.await_current(&founder.agent, "web-1");
+    assert_eq!(register(&agent, "web"), 200);
+
+    agent.signal(Signal::SIGSTOP);
+    wait_until("it is forgotten", || founder.member(&founder.agent, "web-1").is_none());
+    agent.signal(Signal::SIGCONT);
+    founder.await_current(&founder.agent, "web-1");
+    wait_until("its service is back", || founder.agent.get("/v1/catalog/service/web").json() != json!([]));
+
+    founder.order(&["cluster", "expel", "-group=web"]).unwrap();
+    assert_refused(Host::new("web-2").set_up("join", &[&invitation]), "revoked");
+}
+
+#[test]
+fn a_cluster_that_was_set_up_by_hand_bars_the_node_id() {
+    let members = Fixture::servers(3).start_for_faults();
+    let address = format!("-http-addr={}", members[0].1.http);
+    assert_refused(curule(&["cluster", "invite", &address]), "set up by hand");
+
+    wait_until("it is expelled", || curule(&["cluster", "expel", &address, "s3"]).is_ok());
+    members[0].1.put("/v1/kv/later", "1").status(200);
+
+    // Autopilot would add a running server again after three seconds.
+    for _ in 0..50 {
+        assert_eq!(members[0].1.get("/v1/status/peers").json().as_array().unwrap().len(), 2);
+        std::thread::sleep(std::time::Duration::from_millis(100));
+    }
+    assert_ne!(members[2].1.get("/v1/kv/later?stale").send().code, 200);
+}
+
+#[test]
+fn settings_that_would_weaken_or_split_the_cluster_stop_the_agent() {
+    for (setting, reason) in [
+        ("server = true  bootstrap_expect = 3", "remove bootstrap"),
+        ("tls { internal_rpc { verify_incoming = false } }", "remove tls.internal_rpc"),
+        ("server = true  retry_join_wan = [\"127.0.0.1\"]", "not supported yet"),
+    ] {
+        let home = Home::bare().config("cluster { managed = true }").config(setting);
+        let data = format!("-data-dir={}", home.data_dir().display());
+        let said = home.flag(data).refused();
+        assert!(said.contains(reason), "{said}");
+    }
+}

@@ -1,0 +1,118 @@
+//! What an operator sees of the members and invitations. It has no secret.
+
+use std::collections::BTreeMap;
+
+use acl::{Authorizer, Need, Resource};
+use serde::{Deserialize, Serialize};
+use wire::time::GoTime;
+
+use super::{Invitation, Member, Terms};
+use crate::State;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Status {
+    /// False in a cluster that was set up by hand.
+    pub managed: bool,
+    pub root_created: Option<GoTime>,
+    /// Whether an old gossip key is still accepted.
+    pub rotating: bool,
+    pub members: Vec<MemberStatus>,
+    pub expelled: Vec<MemberStatus>,
+    /// Those that can still be used.
+    pub invitations: Vec<InvitationStatus>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct MemberStatus {
+    pub node: String,
+    #[serde(rename = "ID")]
+    pub id: String,
+    pub server: bool,
+    pub group: String,
+    pub running: bool,
+    /// Whether it has confirmed the current keys.
+    pub current: bool,
+    pub certificate_expires: Option<GoTime>,
+    /// It runs, and three quarters of its certificate's lifetime have passed.
+    pub renewal_overdue: bool,
+    pub expelled_at: Option<GoTime>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct InvitationStatus {
+    #[serde(rename = "ID")]
+    pub id: String,
+    pub terms: Terms,
+    pub used: u64,
+    pub expires: GoTime,
+}
+
+impl Invitation {
+    #[must_use]
+    pub fn status(&self) -> InvitationStatus {
+        let expires = GoTime::from_unix(self.expires(), 0);
+        InvitationStatus { id: self.id.clone(), terms: self.terms.clone(), used: self.used, expires }
+    }
+}
+
+impl State {
+    /// Leaves out the nodes that `may` cannot read.
+    #[must_use]
+    pub fn member_status(&self, may: &dyn Authorizer, now: i64) -> Status {
+        let shown = |members: &mut dyn Iterator<Item = &Member>| {
+            let readable = members.filter(|member| may.allows(Need::read(Resource::Node(&member.name))));
+            let mut shown: Vec<_> = readable.map(|member| self.status_of(member, now)).collect();
+            shown.sort_by(|one, other| (!one.server, &one.node).cmp(&(!other.server, &other.node)));
+            shown
+        };
+        let open = self.member.invitations.values().filter(|invitation| invitation.is_open(now));
+
+        Status {
+            managed: self.authority().is_some(),
+            root_created: self.authority().map(|authority| GoTime::from_unix(authority.root_created, 0)),
+            rotating: self.authority().is_some_and(|authority| authority.gossip.is_rotating()),
+            members: shown(&mut self.members()),
+            expelled: shown(&mut self.expelled_members()),
+            invitations: open.map(|invitation| invitation.status()).collect(),
+        }
+    }
+
+    #[must_use]
+    pub fn status_of(&self, member: &Member, now: i64) -> MemberStatus {
+        let authority = self.authority().filter(|_| member.expelled_at.is_none());
+        let running = authority.is_some() && self.is_running(member);
+
+        MemberStatus {
+            node: member.name.clone(),
+            id: member.node_id.clone(),
+            server: member.is_server,
+            group: member.group.clone(),
+            running,
+            current: authority.is_some_and(|authority| authority.generation == member.generation),
+            certificate_expires: authority.map(|_| GoTime::from_unix(member.expires, 0)),
+            renewal_overdue: running && authority.is_some_and(|it| now > member.expires - it.certificate_ttl / 4),
+            expelled_at: member.expelled_at.map(|at| GoTime::from_unix(at, 0)),
+        }
+    }
+
+    /// The groups whose last invitation without a limit was voided, or has used nine tenths of its time. Each comes
+    /// with that invitation's end.
+    #[must_use]
+    pub fn groups_ending(&self, now: i64) -> Vec<(String, i64)> {
+        let end = |it: &Invitation| it.voided_at.map_or(it.expires(), |at| at.min(it.expires()));
+        let is_needed = |it: &Invitation| it.terms.uses == 0 && (!it.is_revoked || it.voided_at.is_some());
+        let is_ending = |it: &Invitation| it.is_revoked || now > it.expires() - (it.expires() - it.created) / 10;
+
+        let mut needed: Vec<_> = self.member.invitations.values().filter(|it| is_needed(it)).collect();
+        needed.sort_by_key(|it| end(it));
+        let mut last: BTreeMap<_, _> = needed.into_iter().map(|it| (&it.terms.group, it)).collect();
+
+        last.retain(|group, it| {
+            !group.is_empty() && is_ending(it) && self.members().any(|member| member.group == **group)
+        });
+        last.into_iter().map(|(group, it)| (group.clone(), end(it))).collect()
+    }
+}

@@ -1,0 +1,64 @@
+//! The two tokens of a member. One that an operator deletes is replaced, so deleting is the way to rotate it.
+
+use serde::{Deserialize, Serialize};
+use wire::time::GoTime;
+
+use super::Member;
+use crate::State;
+use crate::acl::admit::FreshIds;
+use crate::acl::{Link, NodeIdentity, ServiceIdentity, TemplatedPolicy, Token, template};
+
+const LOOKUPS: &str = "builtin/dns";
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct NewTokens {
+    /// The member's key.
+    pub key: String,
+    /// It may write the member's node.
+    pub agent: Token,
+    /// It may look up services, and do what the invitation has named.
+    pub default: Token,
+}
+
+impl NewTokens {
+    #[must_use]
+    pub fn new(datacenter: &str, member: &Member, [for_agent, for_default]: [FreshIds; 2], now: i64) -> Self {
+        let token = |FreshIds { accessor_id, secret_id }, purpose| Token {
+            accessor_id,
+            secret_id,
+            description: format!("{purpose} token of the member {}", member.name),
+            create_time: GoTime::from_unix(now, 0),
+            ..Token::default()
+        };
+        let node = NodeIdentity { node_name: member.name.clone(), datacenter: datacenter.to_owned() };
+        let agent = Token { node_identities: vec![node], ..token(for_agent, "Agent") };
+
+        let service = |name: &String| ServiceIdentity { service_name: name.clone(), datacenters: Vec::new() };
+        let lookups = template(LOOKUPS).map(|template| TemplatedPolicy {
+            template_id: template.id.to_owned(),
+            template_name: LOOKUPS.to_owned(),
+            ..TemplatedPolicy::default()
+        });
+        let default = Token {
+            service_identities: member.services.iter().map(service).collect(),
+            policies: member.policy_ids.iter().map(|id| Link { id: id.clone(), name: String::new() }).collect(),
+            templated_policies: Vec::from_iter(lookups),
+            ..token(for_default, "Default")
+        };
+
+        NewTokens { key: member.key.clone(), agent, default }
+    }
+}
+
+impl State {
+    pub fn members_lacking_tokens(&self) -> impl Iterator<Item = &Member> {
+        self.members().filter(|member| member.accessors().iter().any(|accessor| self.acl_token(accessor).is_none()))
+    }
+}
+
+impl Member {
+    pub(super) fn accessors(&self) -> [&String; 2] {
+        [&self.agent_token, &self.default_token]
+    }
+}
