@@ -12,6 +12,7 @@ mod certificates;
 mod commands;
 mod configuration;
 mod headers;
+mod invitations;
 mod membership;
 mod messages;
 mod migration;
@@ -31,7 +32,7 @@ pub struct Target {
 }
 
 /// All targets.
-pub const TARGETS: [Target; 21] = [
+pub const TARGETS: [Target; 22] = [
     Target { name: "config_files", run: config_files },
     Target { name: "consul_raft_calls", run: consul_raft_calls },
     Target { name: "dns_packets", run: dns_packets },
@@ -45,6 +46,7 @@ pub const TARGETS: [Target; 21] = [
     Target { name: "grpc_headers", run: grpc_headers },
     Target { name: "hcl_texts", run: hcl_texts },
     Target { name: "http_connections", run: http_connections },
+    Target { name: "invitations", run: invitations },
     Target { name: "json_bodies", run: json_bodies },
     Target { name: "log_entries", run: log_entries },
     Target { name: "migration_steps", run: migration_steps },
@@ -61,6 +63,7 @@ pub use certificates::x509_certificates;
 pub use commands::{log_entries, msgpack_values, snapshot_archives};
 pub use configuration::{config_files, hcl_texts};
 pub use headers::grpc_headers;
+pub use invitations::{invitation_seeds, invitations};
 pub use membership::{
     gossip_keyrings, gossip_machines, gossip_packets, gossip_seeds, gossip_snapshots, gossip_streams,
 };

@@ -8,7 +8,9 @@ use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
-use fuzzing::{TARGETS, Target, call_seeds, command_seeds, gossip_seeds, message_seeds, migration_seeds};
+use fuzzing::{
+    TARGETS, Target, call_seeds, command_seeds, gossip_seeds, invitation_seeds, message_seeds, migration_seeds,
+};
 
 /// Longer inputs find nothing that shorter ones do not.
 const LENGTH_MAX: usize = 4096;
@@ -151,6 +153,7 @@ fn generated_seeds_exist() {
         .into_iter()
         .chain(gossip_seeds())
         .chain(call_seeds())
+        .chain(invitation_seeds())
         .chain(message_seeds())
         .chain(migration_seeds())
     {
@@ -187,6 +190,7 @@ targets! {
     grpc_headers: 5_000,
     hcl_texts: 20_000,
     http_connections: 1_200,
+    invitations: 5000,
     json_bodies: 6_000,
     log_entries: 6_000,
     migration_steps: 1_500,
