@@ -10,6 +10,7 @@ pub mod cluster;
 pub mod federation;
 pub mod gossip;
 pub mod local;
+pub mod member;
 pub mod migration;
 pub mod outage;
 pub mod routing;

@@ -12,7 +12,7 @@ use sim::cluster::{breaches, founding, mistakes, upkeep, world};
 use sim::gossip::experiment::{
     Anomaly, Detection, FalsePositives, count_false_positives, detect, with_lifeguard, without_lifeguard,
 };
-use sim::{local, migration, outage};
+use sim::{local, member, migration, outage};
 
 const USAGE: &str = "\
 Usage: sim detection [--seeds N] [--members N,N,...] [--loss PERCENT]
@@ -22,6 +22,7 @@ Usage: sim detection [--seeds N] [--members N,N,...] [--loss PERCENT]
        sim migration [--seeds N] [--first SEED]
        sim local [--seeds N] [--first SEED]
        sim answers [--seeds N] [--first SEED]
+       sim members [--seeds N] [--members N,N,...]
        sim outage [--seeds N] [--members N,N,...] [--loss PERCENT]
 
 detection: how soon a pool knows that a member has crashed, beside what SWIM says, and what that costs at rest.
@@ -36,6 +37,7 @@ broken on purpose.
 local: the services and checks of an agent, with overlapping requests, bad disks, crashes and lost replies. Then rules are
 broken on purpose.
 answers: what a client agent answers while its servers fail and life goes on. Then rules are broken on purpose.
+members: eleven years of a managed cluster, with hosts that are off, clocks that jump, rotations and expulsions.
 outage: the traffic and the delay of the reports between agents without servers, while a tenth of the instances flap.
 ";
 
@@ -71,8 +73,19 @@ fn run(arguments: &[String]) -> Result<()> {
     match experiment.as_str() {
         "detection" => detection(&plan),
         "lifeguard" => lifeguard(&plan),
+        "members" => members(&plan)?,
         "outage" => outages(&plan),
         _ => bail!("no such experiment: {experiment}"),
+    }
+    Ok(())
+}
+
+fn members(plan: &Plan) -> Result<()> {
+    for &members in if plan.members.is_empty() { &[1000][..] } else { &plan.members } {
+        for seed in 1..=plan.seeds.unwrap_or(2) {
+            let figures = member::run(seed, members, member::Planted::Nothing).map_err(anyhow::Error::msg);
+            println!("seed {seed}, {members} members: {:?}", figures.with_context(|| format!("seed {seed}"))?);
+        }
     }
     Ok(())
 }
