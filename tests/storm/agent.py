@@ -34,6 +34,8 @@ class Agent:
         self.folder, self.log = home / self.name, home / f"{self.name}.log"
         self.disk = self.folder / "disk"
         self.data = self.disk / "data"
+        # `curule cluster` writes there.
+        self.etc = self.folder / "etc"
         self.disk.mkdir(parents=True)
         subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={DISK_SIZE}", "disk", self.disk], check=True)
         self.shim = Shim(shim, self.folder / "shim", self.disk)
@@ -74,6 +76,7 @@ class Agent:
     def start(self) -> None:
         with self._lock, self.log.open("ab") as log:
             command = [str(self.binary), "agent", f"-config-file={self.write_config()}"]
+            command += [f"-config-dir={self.etc}"] if self.etc.exists() else []
             environment = {**self.shim.environment, "STORM_ADDRESS": self.address, "TOKIO_WORKER_THREADS": "2"}
             self.process = subprocess.Popen(command, env=environment, stdout=self._output, stderr=log)
             self._exited = None
@@ -110,6 +113,12 @@ class Agent:
         with self._lock:
             if self.process:
                 self.process.send_signal(number)
+
+    def send_signal_and_wait(self, number: signal.Signals = signal.SIGKILL) -> None:
+        with self._lock:
+            if self.process:
+                self.process.send_signal(number)
+                self.process.wait()
 
     def hold(self, number: signal.Signals = signal.SIGKILL) -> None:
         """Ends the process. It stays down until each `hold` has had its `release`."""

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+import managed
 import shim
 import usage
 from agent import Agent
@@ -37,6 +38,8 @@ class Shape:
     is_grown: bool = False
     # Without `raft_multiplier`, the timeouts of Raft adapt.
     adapts: bool = True
+    # `curule cluster` sets it up, with certificates that last a minute.
+    is_managed: bool = False
 
 
 class Overdue(Exception):
@@ -117,7 +120,9 @@ class Cluster:
 
     def _agent(self, name: str, address: str, is_server: bool, binary: Path) -> Agent:
         config = configuration(self.shape, self.home, name, is_server)
-        if self.runs_external_checks:
+        if self.shape.is_managed:
+            config = managed.configuration(config, self.home)
+        if self.runs_external_checks and (is_server or not self.shape.is_managed):
             config["external_checks"] = {"enabled": True, "allowed_cidrs": [f"{EXTERNAL_HOST}/32"]}
         return Agent(Api(name, address), self.home, binary, self._library, config, self.history)
 
@@ -127,6 +132,19 @@ class Cluster:
 
     def unused_address(self) -> str:
         return f"127.0.0.{next(self._unused_hosts)}"
+
+    def spare(self, name: str, is_server: bool) -> Agent:
+        """An agent that is not one of `agents`. It makes no backups."""
+        agent = self._agent(name, self.unused_address(), is_server, self.binary)
+        agent.config.pop("backups", None)
+        agent.config.pop("external_checks", None)
+        return agent
+
+    def enroll(self, agent: Agent) -> None:
+        def join() -> None:
+            managed.must_set_up(agent, "join", managed.invite(self.servers[0].api, Server=agent.is_server))
+
+        self.expect(f"{agent.name} joins", join)
 
     def add_server(self) -> Agent:
         """The caller starts it."""

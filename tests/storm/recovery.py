@@ -169,7 +169,8 @@ def has_valid_certificates(api: Api) -> None:
     leaf = api.get("agent/connect/ca/leaf/web")
     start, end = (datetime.strptime(leaf[key], "%Y-%m-%dT%H:%M:%S%z") for key in ("ValidAfter", "ValidBefore"))
     require(start.timestamp() <= time.time() < end.timestamp(), f"{api.name}: a leaf is valid from {start} to {end}")
-    if api.get("agent/self")["Config"]["Server"]:
+    about = api.get("agent/self")
+    if not about["DebugConfig"]["AutoEncryptTLS"]:
         return
     context = ssl.create_default_context(cadata=api.must("GET", "connect/ca/roots?pem=true").body.decode())
     context.check_hostname = False

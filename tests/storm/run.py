@@ -11,6 +11,7 @@ import backups
 import checks
 import doctor
 import load
+import managed
 from agent import Agent
 from api import require
 from checks import lookups
@@ -78,9 +79,22 @@ def grow(cluster: Cluster) -> None:
         server.start()
 
 
+def init_and_join(cluster: Cluster) -> None:
+    first, *others = cluster.servers
+    managed.must_set_up(first, *managed.init_words(first))
+    cluster.start([first])
+
+    for agent in others + cluster.clients:
+        cluster.enroll(agent)
+    for server in others:
+        server.start()
+
+
 def found(cluster: Cluster, founding_kill: float | None) -> None:
     first = cluster.servers[0]
-    if cluster.shape.is_grown:
+    if cluster.shape.is_managed:
+        init_and_join(cluster)
+    elif cluster.shape.is_grown:
         grow(cluster)
     else:
         cluster.start(cluster.servers)

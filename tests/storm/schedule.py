@@ -96,7 +96,9 @@ def single(seed: int, kind: str) -> Schedule:
 
     targets = [fault.targets[0], *(target for target in fault.targets if target == "client")]
     variant = SEVERE.get(kind, fault.variants[0])
-    shape = Shape(is_grown="founder" in targets)
+    shape = Shape(is_grown="founder" in targets, is_managed=fault.needs_managed)
+    if fault.needs_managed:
+        return Schedule(shape, None, [[Step(kind, "client", variant, 0, 0, seed)] for variant in fault.variants])
     return Schedule(shape, None, [[Step(kind, target, variant, 0, 4, seed)] for target in targets])
 
 

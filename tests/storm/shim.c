@@ -8,6 +8,7 @@
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <signal.h>
 #include <stdint.h>
 #include <stdlib.h>
 #include <sys/mman.h>
@@ -43,10 +44,18 @@ static int is_refused(int file, volatile int64_t *fails) {
     return 1;
 }
 
+// A command is killed between two of its steps.
+static void die_at_last_sync(void) {
+    static int count;
+    const char *last = getenv("STORM_LAST_SYNC");
+    if (last && ++count == atoi(last)) raise(SIGKILL);
+}
+
 #define SYNC(name) \
     int name(int file) { \
         REAL(name); \
         shim->syncs++; \
+        die_at_last_sync(); \
         if (shim->sync_delay_ms) usleep(shim->sync_delay_ms * 1000); \
         return is_refused(file, &shim->syncs_fail) ? -1 : real(file); \
     }

@@ -9,9 +9,10 @@ import sys
 import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from pathlib import Path
 
-from faults import FAULTS
+from faults import BY_HAND, FAULTS, MANAGED
 from run import run
 from schedule import Schedule, plan, single
 
@@ -45,7 +46,8 @@ def parse() -> argparse.Namespace:
     add("--parallel", type=int, default=1, help="how many runs there are at a time (default: 1)")
     add("--binary", type=program, default="target/debug/curule", help="the binary under test (default: a debug build)")
     add("--old", type=program, help="a binary of an earlier release: each run begins with an upgrade from it")
-    add("--faults", type=fault_list, default=list(FAULTS), help="only some of these, with commas: " + " ".join(FAULTS))
+    add("--faults", type=fault_list, help="only some of these, with commas: " + " ".join(FAULTS))
+    add("--managed", action="store_true", help="`curule cluster` sets the cluster up; certificates last a minute")
     add("--each", action="store_true", help="one short run for each kind of fault, without other faults")
     add("--output", type=Path, default="target/storm", help="where failed runs are kept (default: target/storm)")
     add("--keep", action="store_true", help="also keeps the runs that have passed")
@@ -54,6 +56,15 @@ def parse() -> argparse.Namespace:
     options = parser.parse_args()
     if not options.seeds or options.seconds < 1 or options.parallel < 1:
         parser.error("--seeds, --seconds and --parallel must allow at least one run")
+    possible = MANAGED if options.managed else list(FAULTS) if options.each else BY_HAND
+    options.has_own_faults = options.faults is not None or options.each
+    options.faults = options.faults or possible
+    if impossible := set(options.faults) - set(possible):
+        parser.error(
+            f"{'with' if options.managed else 'without'} --managed, there is no {', '.join(sorted(impossible))}"
+        )
+    if options.managed and options.old:
+        parser.error("earlier releases have no managed clusters, so --managed takes no --old")
     if options.each and options.old:
         parser.error("--each has no upgrade, so it takes no --old")
     for binary in (options.binary, options.old):
@@ -69,8 +80,10 @@ def runs_of(options: argparse.Namespace) -> list[tuple[argparse.Namespace, int]]
 
 def schedule_of(options: argparse.Namespace, seed: int) -> Schedule:
     if options.each:
-        return single(seed, options.faults[0])
-    return plan(seed, options.seconds, options.faults, options.old is not None)
+        schedule = single(seed, options.faults[0])
+    else:
+        schedule = plan(seed, options.seconds, options.faults, options.old is not None)
+    return replace(schedule, shape=replace(schedule.shape, is_managed=True)) if options.managed else schedule
 
 
 def flags_of(options: argparse.Namespace, seed: int) -> list[str]:
@@ -79,7 +92,9 @@ def flags_of(options: argparse.Namespace, seed: int) -> list[str]:
         flags.append("--each")
     if options.old:
         flags.append(f"--old={options.old}")
-    if options.faults != list(FAULTS):
+    if options.managed:
+        flags.append("--managed")
+    if options.has_own_faults:
         flags.append(f"--faults={','.join(options.faults)}")
     return flags
 

@@ -29,6 +29,8 @@ class Fault:
     is_operation: ClassVar[bool] = False
     # It gets in the way of health checks or their results. The schedule puts these between the others too.
     is_about_health: ClassVar[bool] = False
+    # It needs a cluster of `curule cluster init`.
+    needs_managed: ClassVar[bool] = False
     # Faults of one family do not meet in an episode.
     family: ClassVar[str] = ""
     # An agent that starts during this fault may exit with an error.
