@@ -4,7 +4,7 @@ import { path } from "../lib/api.js";
 import { Filtered, pairs } from "../lib/filtered.js";
 import { number } from "../lib/format.js";
 import { html } from "../lib/lit.js";
-import { header, health, mark, urgency } from "../lib/parts.js";
+import { badge, header, health, mark, urgency, when } from "../lib/parts.js";
 import { to } from "../lib/router.js";
 import { rows } from "../lib/rows.js";
 import { nothing, partly } from "../lib/view.js";
@@ -12,10 +12,14 @@ import { nothing, partly } from "../lib/view.js";
 /**
  * @typedef {{ Node: string, ID: string, Address: string, Meta: Record<string, string> | null, Services: number,
  *   Passing: number, Warning: number, Critical: number, Maintenance: boolean }} Summary
+ * @typedef {{ Node: string, CertificateExpires: string, RenewalOverdue: boolean }} Member
  */
 
 /** Metadata that agents set by themselves: it is the same nearly everywhere. */
 const COMMON = ["consul-network-segment", "consul-version"];
+
+/** That route can't block. */
+const MEMBERS_EVERY_MS = 15_000;
 
 /** A node's own checks count, and those of its services. @param {Summary} node */
 export const status = (node) =>
@@ -28,6 +32,8 @@ class Nodes extends Filtered {
 
   start() {
     this.watch("nodes", path("health", "summary", "nodes"));
+    // Only a managed cluster has members, and only operators may read them.
+    this.watchPart("cluster", path("operator", "cluster"), { everyMs: MEMBERS_EVERY_MS, optional: true });
   }
 
   loaded() {
@@ -38,11 +44,17 @@ class Nodes extends Filtered {
     const all = /** @type {Summary[]} */ (this.data["nodes"]);
     const texts = (/** @type {Summary} */ node) => [node.Node, node.Address, node.ID, ...pairs(node.Meta)];
     const found = this.matching(all, texts, status);
+
+    const listed = /** @type {Member[]} */ (this.data["cluster"]?.Members ?? []);
+    const members = new Map(listed.map((member) => [member.Node.toLowerCase(), member]));
+    const kind = members.size ? "nodes managed" : "nodes";
+    const titles = ["", "Node", "Address", "Metadata", "Services", "Checks", ...(members.size ? ["Certificate"] : [])];
+    const draw = (/** @type {Summary} */ node) => html`${row(node)}${certificate(members.get(node.Node.toLowerCase()))}`;
     return html`
       ${header("Nodes")} ${all.length ? this.bar("Name, address or metadata (key=value)", all.map(status)) : null}
       ${this.filtered.has("nodes") && all.length ? partly("node:read") : null}
       ${found.length
-        ? rows(found, (node) => node.Node, row, "Nodes", "nodes", ["", "Node", "Address", "Metadata", "Services", "Checks"])
+        ? rows(found, (node) => node.Node, draw, "Nodes", kind, titles)
         : nothing({
             what: "nodes",
             permission: "node:read",
@@ -68,5 +80,13 @@ const row = (node) => html`
   <span class="number">${number(node.Services)}</span>
   ${health({ passing: node.Passing, warning: node.Warning, critical: node.Critical })}
 `;
+
+/** @param {Member | undefined} member */
+function certificate(member) {
+  if (!member) return null;
+  const end = Date.parse(member.CertificateExpires);
+  if (member.RenewalOverdue) return html`<span class="cut">${badge("warning", "renewal overdue")}</span>`;
+  return html`<span class="quiet cut">${end < Date.now() ? "ended" : "ends"} ${when(end)}</span>`;
+}
 
 customElements.define("nodes-view", Nodes);
