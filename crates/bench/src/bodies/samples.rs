@@ -199,6 +199,7 @@ pub(super) fn request(route: &str, body: &[u8]) -> Vec<u8> {
         "/v1/query" | "/v1/watch" | "/v1/connect/intentions" | "/v1/agent/connect/authorize" => ("POST", ""),
         "/v1/acl/login" | "/v1/acl/rules/translate" | "/v1/internal/acl/authorize" => ("POST", ""),
         "/v1/acl/oidc/auth-url" | "/v1/acl/oidc/callback" | "/v1/config-parse" => ("POST", ""),
+        "/v1/operator/cluster/invite" | "/v1/operator/cluster/expel" => ("POST", ""),
         "/v1/discovery-chain/" | "/v1/acl/templated-policy/preview/" => ("POST", "x"),
         "/v1/connect/intentions/exact" => ("PUT", "?source=a&destination=k"),
         "/v1/acl/explain" => ("PUT", "?resource=key&segment=a&access=read"),
