@@ -51,8 +51,10 @@ pub trait Handler: Send + Sync {
     /// Answers a call with the body of the response, or with an error. Dropped when the caller is gone.
     fn call(&self, method: &str, args: Bytes, peer: SocketAddr) -> BoxFuture<'static, Result<Vec<u8>, Fault>>;
 
-    /// Answers a call of an agent that has no certificate yet. A host of a managed cluster has proved that it has the key
-    /// of `_shown`, which nobody has verified.
+    /// Answers a call of an agent that has no certificate yet.
+    ///
+    /// In a managed cluster, `_shown` is the certificate that the caller sent. The TLS handshake proves that the caller
+    /// has its private key. The server has not checked who signed it.
     fn enroll(&self, method: &str, _args: Bytes, _shown: Option<Bytes>) -> BoxFuture<'static, Result<Vec<u8>, Fault>> {
         Box::pin(std::future::ready(Err(format!("rpc: can't find service {method}").into())))
     }

@@ -112,7 +112,8 @@ impl Members {
             Listing::Unknown { root, name } => (root, name),
         };
 
-        // The peer sends the root itself. Only its key matters: nobody else can sign with that.
+        // This agent knows only the hash of the root's public key, so the peer sends the root certificate too.
+        // A forged root with that key is useless: the peer's certificate must be signed with the root's private key.
         let anchors: Vec<_> = others.iter().filter(|sent| key_digest(sent).is_ok_and(|key| key == root)).collect();
         if anchors.is_empty() {
             return Err(Stranger::OtherCluster);
