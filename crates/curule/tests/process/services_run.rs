@@ -164,8 +164,9 @@ fn a_killed_run_ends_its_program_and_its_instance() {
 fn the_children_of_the_program_get_their_grace_and_no_more() {
     let home = Home::dev();
     let agent = home.start();
-    let script =
-        "(trap 'sleep 0.5; touch finished' TERM; touch started; for _ in $(seq 1200); do sleep 0.1; done) & wait";
+    // The signal would also end a running `seq`, and with it the loop.
+    let script = "rounds=$(seq 1200)
+        (trap 'sleep 0.5; touch finished' TERM; touch started; for _ in $rounds; do sleep 0.1; done) & wait";
     let mut run = Run::start(&home, agent.http, "run", &["-name=web", "-drain=0s", "-grace=3s"], script);
     wait_until("the child runs", || run.has("started"));
 
