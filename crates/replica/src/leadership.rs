@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use raft::{INVALID_ID, StateRole};
 
 use crate::configuration::{Peer, number_of};
-use crate::timing::LEASE_TICKS;
+use crate::timing::{HEARTBEAT_TICKS, LEASE_TICKS};
 use crate::{Error, Lease, Moment, OWN, ProposalId, Replica, Turn};
 
 /// Maximum number of rounds in flight. Heartbeats are sent every few ticks, and a leader without responses steps down.
@@ -33,6 +33,10 @@ pub(crate) struct Rounds {
     /// Requests for a confirmation since the last round.
     asked: Vec<ProposalId>,
     sent: BTreeMap<u64, Round>,
+    /// When a majority has last answered one.
+    answered_at: Option<Moment>,
+    /// For how many ticks in a row an answer has been overdue.
+    overdue_ticks: usize,
 }
 
 #[derive(Debug)]
@@ -48,8 +52,17 @@ impl Rounds {
         self.asked.push(id);
     }
 
-    pub(crate) fn answered(&mut self, round: u64) -> Option<Round> {
+    pub(crate) fn answered(&mut self, round: u64, now: Moment) -> Option<Round> {
+        self.answered_at = Some(now);
         self.sent.remove(&round)
+    }
+
+    /// Whether an answer is overdue. On a slow link each answer is late, but they still come at regular intervals.
+    fn are_overdue(&self, now: Moment) -> bool {
+        self.sent.values().next().is_some_and(|oldest| {
+            let silent_since = self.answered_at.map_or(oldest.began, |at| at.max(oldest.began));
+            now > silent_since.after_ns(HEARTBEAT_TICKS.cast_signed() * oldest.tick_ns)
+        })
     }
 
     fn begin(&mut self, now: Moment, tick_ns: i64) -> u64 {
@@ -75,6 +88,13 @@ impl Replica {
     #[must_use]
     pub fn is_leader(&self) -> bool {
         self.fenced.is_none() && self.leads
+    }
+
+    /// Whether this leader has stopped hearing from its majority. New writes should wait then. If it is deposed, one
+    /// that was not proposed can go to the next leader, while the outcome of a proposed one is unknown.
+    #[must_use]
+    pub fn is_unanswered(&self, now: Moment) -> bool {
+        self.is_leader() && !self.is_alone() && self.rounds.are_overdue(now)
     }
 
     /// Tells readers whether this server leads at a given moment.
@@ -214,6 +234,8 @@ impl Replica {
                 }
             } else if now < self.silent_until && self.node.raft.state == StateRole::Follower {
                 self.node.raft.election_elapsed += 1;
+            } else if self.node.raft.state == StateRole::Leader {
+                self.tick_as_leader(now);
             } else {
                 self.node.tick();
             }
@@ -224,6 +246,32 @@ impl Replica {
             }
         }
         self.ask_round(now);
+    }
+
+    /// Steps down without a majority. Raft looks for one only once in each election timeout, so it may need two.
+    fn tick_as_leader(&mut self, now: Moment) {
+        self.rounds.overdue_ticks = if self.rounds.are_overdue(now) { self.rounds.overdue_ticks + 1 } else { 0 };
+        let is_overdue = self.rounds.overdue_ticks >= self.settings.timing.election_ticks();
+        let heir = self.heir().map(|peer| number_of(&peer.id));
+
+        if is_overdue && !self.majority_answers() {
+            let term = self.node.raft.term;
+            self.node.raft.become_follower(term, INVALID_ID);
+        } else {
+            self.node.tick();
+        }
+
+        // The followers may still have got our heartbeats, and would now wait for another election timeout.
+        if let Some(heir) = heir.filter(|_| self.node.raft.state != StateRole::Leader) {
+            self.lease.revoke();
+            self.node.raft.send_timeout_now(heir);
+        }
+    }
+
+    fn majority_answers(&self) -> bool {
+        let voters = self.configuration().peers.iter().filter(|(_, peer)| peer.voter);
+        let answering = voters.filter(|(number, _)| **number == self.me || self.answers(**number));
+        2 * answering.count() > self.configuration().voters()
     }
 
     /// Sets the length of the next tick. Returns whether the followers must learn it at once.

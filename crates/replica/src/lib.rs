@@ -537,7 +537,7 @@ impl Replica {
             let mut ready = self.node.ready();
             for read in ready.take_read_states() {
                 let round = read.request_ctx.try_into().map_or(0, u64::from_be_bytes);
-                if let Some(round) = self.rounds.answered(round) {
+                if let Some(round) = self.rounds.answered(round, now) {
                     self.extend_lease(&round, now);
                     turn.confirmed.extend(round.asked);
                 }

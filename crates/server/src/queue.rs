@@ -19,17 +19,24 @@ const BATCH_BYTES_MAX: usize = 8 << 20;
 #[derive(Default)]
 pub(crate) struct Queue {
     writes: VecDeque<Write>,
+    holds_writes: bool,
 }
 
 impl Queue {
+    /// While it is set, writes stay in the queue.
+    pub(crate) fn hold_writes(&mut self, holds: bool) {
+        self.holds_writes = holds;
+    }
+
     /// Fills `batch` with the requests of the next turn, in order. Waits for the first one for at most `patience`.
     /// `false` if all senders are gone.
     pub(crate) fn next(&mut self, requests: &Receiver<Request>, patience: Duration, batch: &mut Vec<Request>) -> bool {
-        let patience = if self.writes.is_empty() { patience } else { Duration::ZERO };
+        let is_idle = self.writes.is_empty() || self.holds_writes;
+        let patience = if is_idle { patience } else { Duration::ZERO };
         let mut next = match requests.recv_timeout(patience) {
             Ok(request) => Some(request),
             Err(RecvTimeoutError::Timeout) => None,
-            Err(RecvTimeoutError::Disconnected) if self.writes.is_empty() => return false,
+            Err(RecvTimeoutError::Disconnected) if is_idle => return false,
             Err(RecvTimeoutError::Disconnected) => None,
         };
         let mut bytes = 0;
@@ -45,7 +52,9 @@ impl Queue {
             next = if has_room { requests.try_recv().ok() } else { None };
         }
         for _ in 0..BATCH_MAX {
-            let Some(write) = self.writes.pop_front_if(|_| bytes < BATCH_BYTES_MAX) else { break };
+            let Some(write) = self.writes.pop_front_if(|_| !self.holds_writes && bytes < BATCH_BYTES_MAX) else {
+                break;
+            };
             bytes += write.data.len();
             batch.push(Request::Write(write));
         }
@@ -99,5 +108,19 @@ mod tests {
         }
         let mut queue = Queue::default();
         assert_eq!([(); 3].map(|()| kinds(&mut queue, &requests).1), [3, 3, 0]);
+    }
+
+    #[test]
+    fn held_writes_stay_while_peer_messages_pass() {
+        let (sender, requests) = mpsc::channel();
+        sender.send(write(100)).unwrap();
+        sender.send(Request::Unreachable { number: 1 }).unwrap();
+
+        let mut queue = Queue::default();
+        let batches = [true, true, false].map(|holds| {
+            queue.hold_writes(holds);
+            kinds(&mut queue, &requests)
+        });
+        assert_eq!(batches, [(1, 0, true), (0, 0, true), (0, 1, true)]);
     }
 }

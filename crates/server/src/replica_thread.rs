@@ -119,6 +119,7 @@ impl ReplicaLoop {
                 publish_shortage(&self.shared, replica);
             }
             self.snapshot_if_due();
+            queue.hold_writes(self.replica.as_ref().is_some_and(|replica| replica.is_unanswered(now())));
             self.shared.turn_edges.fetch_add(1, Ordering::Relaxed);
             saturation.add(Duration::from_nanos(now().0.saturating_sub(at.0)));
         }

@@ -186,3 +186,33 @@ fn a_hand_over_completes_the_pending_writes_first() {
     pool.pass(1000);
     assert_eq!((pool.leaders(), pool.answers(old)), (vec![number_of(&heir)], vec![(2, false), (1, true)]));
 }
+
+#[test]
+fn a_leader_knows_when_its_majority_stops_answering() {
+    let (mut pool, leader) = adaptive();
+    let mut unanswered_within = |deaf: &[u64], milliseconds: i64| {
+        pool.deaf = deaf.iter().copied().collect();
+        let step = |_: &i64| {
+            pool.pass(5);
+            pool.replicas[&leader].is_unanswered(pool.now)
+        };
+        (0..milliseconds / 5).filter(step).last().map(|step| 5 * (step + 1))
+    };
+    let follower = ["a", "b"].map(number_of).into_iter().find(|number| *number != leader).unwrap();
+
+    assert_eq!(unanswered_within(&[follower], 2000), None);
+    assert_eq!(unanswered_within(&[leader], 320), Some(320));
+    assert!(unanswered_within(&[], 2000).is_some_and(|last| last < 500));
+}
+
+#[test]
+fn a_leader_that_hears_nothing_is_replaced_while_writes_still_wait_for_it() {
+    for phase in (0..750).step_by(50) {
+        let (mut pool, old) = adaptive();
+        pool.pass(phase);
+        pool.deaf.insert(old);
+
+        let took = pool.succession(old);
+        assert!(took < 4500, "{took}");
+    }
+}
