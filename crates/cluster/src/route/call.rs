@@ -18,7 +18,7 @@ use metrics::counter;
 use net::rpc::Sent;
 use server::ReadMode;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::handle::{Caller, Role};
 use super::router::{Patience, Plan, Router, Step, Target, View, blames_server};
@@ -223,8 +223,18 @@ impl Path<'_> {
     /// A server goes on as soon as it learns of a leader.
     async fn wait(&self, pause: Duration) {
         let Path::Server(server) = self else { return sleep(pause).await };
+        let hearsay = &server.parts.hearsay;
+        if server.leader().is_none() && server.stage().is_none() {
+            hearsay.ask(server.client(), &server.config().address, || server.expected());
+        }
+
         let before = server.view();
-        let _ = timeout(pause, until(server.position(), || server.view() != before)).await;
+        let has_changed = || server.view() != before;
+        tokio::select! {
+            () = until(server.position(), has_changed) => {}
+            () = until(hearsay.changes(), has_changed) => {}
+            () = sleep(pause) => {}
+        }
     }
 
     /// Runs an attempt at another server, and reports a failure to that server's list.

@@ -19,7 +19,7 @@ use super::endpoint::Endpoint;
 use super::federation::{Federation, FederationSettings, Resolver};
 use super::relay;
 use super::router::{Leader, View};
-use super::servers::{Expected, Pings, Vetter};
+use super::servers::{Expected, Hearsay, Pings, Vetter};
 use crate::rpc::audit::{self, Object};
 use crate::rpc::limits::{RequestLimiter, RequestLimits};
 use crate::rpc::{self, AnyRpcQuery, RpcClient, RpcQuery};
@@ -40,6 +40,7 @@ pub(super) struct Parts {
     pub client: RpcClient,
     pub vetter: Vetter,
     pub pings: Pings,
+    pub hearsay: Hearsay,
     /// The calls of other agents that they could not repeat. It is closed when the server stops.
     writes: TaskTracker,
     /// Whether this server has left the cluster and is about to stop.
@@ -71,6 +72,7 @@ impl LocalServer {
         let parts = Parts {
             vetter: Vetter::default(),
             pings: Pings::default(),
+            hearsay: Hearsay::default(),
             writes: TaskTracker::new(),
             has_left: AtomicBool::new(false),
             times_all_calls: AtomicBool::new(false),
@@ -133,9 +135,8 @@ impl LocalServer {
             None => Leader::This,
             Some(_) if self.relays() => self.relay_leader(),
             Some(Some(leader)) if leader.id == self.node_id() => Leader::This,
-            Some(leader) => {
-                leader.and_then(|peer| self.address_of(&peer).parse().ok()).map_or(Leader::Unknown, Leader::Other)
-            }
+            Some(Some(leader)) => self.address_of(&leader).parse().map_or(Leader::Unknown, Leader::Other),
+            Some(None) => self.parts.hearsay.leader().map_or(Leader::Unknown, Leader::Other),
         };
         View::Server { leads, leader, has_left: self.parts.has_left.load(Ordering::Relaxed) }
     }

@@ -62,6 +62,23 @@ fn a_leader_that_is_cut_off_speaks_for_nobody() {
 }
 
 #[test]
+fn a_leader_behind_a_firewall_passes_its_writes_on_to_the_next_one() {
+    in_own_network("cluster_net::a_leader_behind_a_firewall_passes_its_writes_on_to_the_next_one", |net| {
+        let servers = three_with(net, r#"performance { rpc_hold_timeout = "30s" }"#);
+        let mut others: Vec<&Server> = servers.iter().collect();
+        let old = others.remove(leading(&others));
+        for other in &others {
+            other.node.block_rpc(&old.node.address().to_string());
+        }
+
+        leading(&others);
+        old.process.put("/v1/kv/a", "new").expect(200, "true");
+        old.process.get("/v1/kv/a?raw").expect(200, "new");
+        old.process.get("/v1/kv/a?stale").status(404);
+    });
+}
+
+#[test]
 fn lost_packets_lose_no_writes() {
     in_own_network("cluster_net::lost_packets_lose_no_writes", |net| {
         let servers = three_with(net, CONFIG);

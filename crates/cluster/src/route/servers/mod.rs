@@ -4,6 +4,7 @@
 
 mod datacenters;
 mod deposed;
+mod hearsay;
 mod leader;
 mod order;
 mod silence;
@@ -21,6 +22,7 @@ pub(crate) use self::datacenters::Datacenter;
 pub use self::datacenters::Datacenters;
 use self::deposed::Election;
 pub(crate) use self::deposed::Pings;
+pub(crate) use self::hearsay::Hearsay;
 use self::leader::Demand;
 use self::order::Order;
 pub(crate) use self::strays::{Expected, PeersQuestion, Vetter, Vetting};

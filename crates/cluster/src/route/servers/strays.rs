@@ -95,7 +95,7 @@ async fn vet(
 ) -> Result<(), Error> {
     let question = PeersQuestion { side: others.side };
     let own_size = match peers_of(&client, address, question, OWN_TIMEOUT).await {
-        Ok(size) => Some(size),
+        Ok(peers) => Some(peers.len()),
         Err(CallError::Remote(_)) => None,
         // The call itself has not been sent.
         Err(error) => return Err(Error::Unreachable(error.to_string())),
@@ -103,7 +103,7 @@ async fn vet(
 
     if let Some(own_size) = own_size.filter(|size| *size < 2) {
         let asking = others.servers.iter().map(|other| peers_of(&client, *other, question, OTHERS_TIMEOUT));
-        let sizes: Vec<_> = join_all(asking).await.into_iter().flatten().collect();
+        let sizes: Vec<_> = join_all(asking).await.into_iter().flatten().map(|peers| peers.len()).collect();
         match judge(own_size, &sizes) {
             Verdict::Use => {}
             Verdict::UseSuccessor => drop(successor.send_replace(others.side.and(Some(address)))),
@@ -117,16 +117,16 @@ async fn vet(
     Ok(())
 }
 
-/// The size of a server's Raft configuration.
-async fn peers_of(
+/// The addresses in a server's Raft configuration.
+pub(super) async fn peers_of(
     client: &RpcClient,
     server: SocketAddr,
     question: PeersQuestion,
     timeout: Duration,
-) -> Result<usize, CallError> {
+) -> Result<Vec<String>, CallError> {
     let args = msgpack::to_vec(&question).expect("it has only a number");
     let answer = client.pool.call(server, rpc::PEERS.name, args, timeout).await?;
-    Ok(msgpack::from_slice::<Vec<String>>(&answer).map_or(0, |peers| peers.len()))
+    Ok(msgpack::from_slice(&answer).unwrap_or_default())
 }
 
 /// Decides about a server that is alone or has no peers, from the sizes that the others have told.
