@@ -13,7 +13,7 @@ use state::{Index, QueryMeta, ReadMode};
 
 use crate::calls::Owner;
 use crate::store::Class;
-use crate::{Answers, Digest, Found, Now, Question, Read, Serial};
+use crate::{Answers, Digest, Found, Now, Question, Serial};
 
 /// After this time without an answer from the server, a read asks it again. So no heartbeat is needed.
 const CONTACT_MAX: Duration = Duration::from_secs(1);
@@ -71,17 +71,17 @@ impl Default for Busy {
 }
 
 impl Answers {
-    pub(crate) fn busy_answer(&mut self, read: &Read) -> Option<Found> {
+    pub(crate) fn busy_answer(&mut self, question: &Question, max_stale: Option<Duration>) -> Option<Found> {
         let Now { time, wall, .. } = self.now;
         let contact = self.busy.contact.filter(|contact| time < contact.sent + CONTACT_MAX)?;
-        let follower = self.busy.followers.get_mut(&read.question.key).filter(|own| own.server == contact.server)?;
-        self.tokens.expiry(&read.question.token).filter(|expires| wall < *expires)?;
+        let follower = self.busy.followers.get_mut(&question.key).filter(|own| own.server == contact.server)?;
+        self.tokens.expiry(&question.token).filter(|expires| wall < *expires)?;
 
-        let kept = self.store.get(&read.question.key)?.kept.as_mut()?;
+        let kept = self.store.get(&question.key)?.kept.as_mut()?;
         let current_at = contact.sent.saturating_sub(contact.last_contact);
         let last_contact = time.saturating_sub(current_at);
         let is_current = kept.found.response.body.digest == follower.digest && kept.call > self.busy.last_write;
-        if !is_current || read.max_stale.is_some_and(|max| last_contact > max) {
+        if !is_current || max_stale.is_some_and(|max| last_contact > max) {
             return None;
         }
 

@@ -16,6 +16,8 @@ pub struct Question {
     pub key: Digest,
     pub shape: Shape,
     pub sharing: Sharing,
+    /// Makes the same question without its filter for health, if the caller can send that.
+    pub unfiltered: fn(&Question) -> Option<Question>,
     /// What the caller needs in order to send it.
     pub context: Box<dyn Any + Send + Sync>,
 }

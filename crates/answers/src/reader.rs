@@ -6,12 +6,15 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use state::health::HealthFilter;
 use state::{Index, ReadMode};
 
 use crate::calls::Owner;
 use crate::outage::Basis;
 use crate::timers::Timer;
-use crate::{Answer, Answers, Caching, Cause, Effect, Failure, Found, Origin, Read, ReadId, Refusal, Serial};
+use crate::{
+    Answer, Answers, Caching, Cause, Effect, Failure, Found, Origin, Question, Read, ReadId, Refusal, Serial, Shape,
+};
 
 /// If the servers take longer to answer, they are probed. A first lookup in an outage waits as long for news.
 pub(crate) const PATIENCE: Duration = Duration::from_millis(300);
@@ -42,6 +45,8 @@ pub(crate) struct Reader {
     /// A stale answer was older than `max_stale`.
     needs_leader: bool,
     has_waited: bool,
+    /// It has asked for the failing instances too, so the answer must go through a view.
+    is_unfiltered: bool,
     /// It has turned to memory because a call has failed.
     pub has_failed: bool,
     /// Set while it waits for a correction.
@@ -71,6 +76,7 @@ impl Answers {
             first_index: None,
             needs_leader: false,
             has_waited: false,
+            is_unfiltered: false,
             has_failed: false,
             basis: None,
             patient_until: None,
@@ -154,11 +160,19 @@ impl Answers {
         let is_stale = reader.read.allows_stale() && !reader.needs_leader;
         let blocks = !reader.awaited.is_zero();
 
-        if let Some(caching) = reader.read.caching.clone().filter(|_| is_stale) {
-            if let Some(step) = self.ask_cache(reader, &caching, false) {
-                return step;
-            }
-        } else if let Some(found) = (is_stale && !blocks).then(|| self.busy_answer(&reader.read)).flatten() {
+        reader.is_unfiltered = false;
+        if let Some(caching) = reader.read.caching.clone().filter(|_| is_stale)
+            && let Some(step) = self.ask_cache(reader, &caching, false)
+        {
+            return step;
+        }
+
+        let unfiltered = self.unfiltered(&reader.read);
+        reader.is_unfiltered = unfiltered.is_some();
+        let question = unfiltered.unwrap_or_else(|| Arc::clone(&reader.read.question));
+
+        let may_be_busy = is_stale && !blocks && reader.read.caching.is_none();
+        if may_be_busy && let Some(found) = self.busy_answer(&question, reader.read.max_stale) {
             return self.deliver(reader, Answer { found, origin: Origin::Busy });
         }
 
@@ -168,12 +182,20 @@ impl Answers {
             ReadMode::Consistent => ReadMode::Consistent,
         };
         let blocking = Some((reader.awaited, reader.deadline));
-        reader.fetch = Some(self.fetch(Owner::Reader(reader.id), &reader.read.question, mode, blocking));
+        reader.fetch = Some(self.fetch(Owner::Reader(reader.id), &question, mode, blocking));
 
         if !blocks && reader.read.takes_memory() {
             self.timers.set(Timer::SlowRead(reader.id), self.now.time + PATIENCE);
         }
         Poll::Pending
+    }
+
+    /// After a partition, the servers may take running nodes for failed. A filter there would leave nothing to correct.
+    fn unfiltered(&self, read: &Read) -> Option<Arc<Question>> {
+        let Shape::Instances(query) = &read.question.shape else { return None };
+        let is_needed = self.corrects() && read.takes_memory() && query.health_filter_type != HealthFilter::All;
+
+        is_needed.then(|| (read.question.unfiltered)(&read.question))?.map(Arc::new)
     }
 
     /// `None` if the reader needs a call of its own.
@@ -207,7 +229,11 @@ impl Answers {
     }
 
     fn take_result(&mut self, reader: &mut Reader, result: Result<Found, Failure>) -> Step {
-        reader.read.caching.iter().for_each(|caching| self.cache_on_request(caching, &result));
+        match &result {
+            Ok(_) if reader.is_unfiltered => {}
+            Err(failure) if reader.is_unfiltered => self.forget_refused(&reader.read.question, failure.cause),
+            _ => reader.read.caching.iter().for_each(|caching| self.cache_on_request(caching, &result)),
+        }
         let failure = match result {
             Ok(found) => return self.deliver(reader, Answer { found, origin: Origin::Server }),
             Err(failure) => failure,
@@ -235,7 +261,7 @@ impl Answers {
         if limit.is_some_and(|limit| meta.last_contact > limit) {
             reader.needs_leader = true;
             self.ask(reader, reader.awaited)
-        } else if self.needs_view(&reader.read) {
+        } else if reader.is_unfiltered || self.needs_view(&reader.read) {
             let corrects = reader.read.takes_memory() && self.corrects();
             self.present(reader, Basis::of(answer, corrects))
         } else {

@@ -1,5 +1,7 @@
 //! The costs and limits of single rules. `sim` has faults at random, and checks which answers are right.
 
+mod recovery;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,8 +33,15 @@ struct Rig {
 fn read(name: impl ToString, token: u8) -> Read {
     let query = digest(&[name.to_string().as_bytes()]);
     let key = digest(&[&query, &[token]]);
-    let question =
-        Question { query, token: [token; _], key, shape: Shape::Listing, sharing: Sharing::Any, context: Box::new(()) };
+    let question = Question {
+        query,
+        token: [token; _],
+        key,
+        shape: Shape::Listing,
+        sharing: Sharing::Any,
+        unfiltered: |_| None,
+        context: Box::new(()),
+    };
 
     Read {
         question: Arc::new(question),

@@ -91,6 +91,10 @@ impl Answers {
         // A default read that names a leader must be the leader's answer.
         answer.found.meta.known_leader &= reader.read.allows_stale() || !view.is_corrected;
 
+        if view.is_corrected && basis.kept.is_none() {
+            self.outage.corrected_at = self.now.time;
+        }
+
         let nodes = Arc::clone(&view.nodes);
         let is_useless = view.is_void && last_resort.is_none() || answer.found.meta.index < reader.read.min_index;
         let empties_list = !view.serves && basis.corrects && answer.found.meta.index > reader.read.min_index;

@@ -14,10 +14,12 @@ use crate::{Answers, Effect, Note};
 const JOIN_WAIT: Duration = Duration::from_millis(1200);
 /// An election that is shorter is no outage.
 const ELECTION_MAX: Duration = Duration::from_secs(2);
-/// Answers are corrected for this long after an outage, while the agents bring the catalog up to date.
+/// Answers are corrected for this long after an outage, and after each answer of the servers that needed it. Other
+/// agents may still be cut off from them.
 const RECOVERY: Duration = Duration::from_secs(15);
 /// The same if a node has failed. A restarted leader waits a minute before it removes the nodes that it does not know.
 const LONG_RECOVERY: Duration = Duration::from_secs(90);
+const RECOVERY_MAX: Duration = Duration::from_secs(600);
 /// The time for gossip to tell a leader which nodes have outlived a partition.
 const SETTLING: Duration = Duration::from_secs(5);
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -164,6 +166,7 @@ impl Answers {
 
     pub(crate) fn hear(&mut self, heard: Heard) {
         let now = self.now.time;
+        let needed_until = (self.outage.corrected_at + RECOVERY).min(self.outage.unsettled_until + RECOVERY_MAX);
         let reach = match (heard, self.outage.reach) {
             (Heard::Nothing, _) => Reach::Lost,
             (Heard::NoLeader, same @ Reach::Leaderless(_)) => same,
@@ -172,6 +175,7 @@ impl Answers {
                 Reach::Recovering(now + if self.outage.sightings.has_failed_node() { LONG_RECOVERY } else { RECOVERY })
             }
             (Heard::Leader, same @ Reach::Recovering(until)) if now < until => same,
+            (Heard::Leader, Reach::Recovering(_)) if now < needed_until => Reach::Recovering(needed_until),
             (Heard::Leader, _) => Reach::Normal,
         };
         self.set_reach(reach);

@@ -13,6 +13,8 @@ use futures_util::future::BoxFuture;
 use metrics::{Counter, counter};
 use server::ReadMode;
 use state::Level;
+use state::catalog::ServiceQuery;
+use state::health::{HealthFilter, HealthServiceNodes};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -70,6 +72,22 @@ pub(super) struct Context {
 impl Context {
     pub(super) fn of(question: &Question) -> &Context {
         question.context.downcast_ref().expect("all questions are made here")
+    }
+
+    fn into_question(self, discovery: Option<&dyn Discovery>, sharing: Sharing) -> Result<Question, Error> {
+        let hash = |args: &[u8]| digest(&[self.query.spec().name.as_bytes(), args]);
+        let query = self.datacenter.iter().fold(hash(&self.args), |query, name| digest(&[&query, name.as_bytes()]));
+        let token = token_digest(self.may.secret());
+
+        // Saved answers have these keys.
+        let key = match discovery.map(Discovery::kept_as) {
+            Some(Some(other)) => digest(&[&hash(&other.encode().map_err(Error::other)?), &token]),
+            Some(None) => digest(&[&query, &token]),
+            None => digest(&[&query, &token, b"other"]),
+        };
+
+        let shape = discovery.map_or(Shape::Other, Discovery::shape);
+        Ok(Question { query, token, key, shape, sharing, unfiltered, context: Box::new(self) })
     }
 }
 
@@ -185,25 +203,27 @@ fn question_of(
     read: &Read<'_>,
     discovery: Option<&dyn Discovery>,
 ) -> Result<Question, Error> {
-    let hash = |args: &[u8]| digest(&[read.query.spec().name.as_bytes(), args]);
     let args = Bytes::from(read.query.encode().map_err(Error::other)?);
-    let datacenter = (!is_local).then(|| route.datacenter().to_owned());
-    let query = datacenter.iter().fold(hash(&args), |query, name| digest(&[&query, name.as_bytes()]));
-    let token = token_digest(read.may.secret());
-
-    // Saved answers have these keys.
-    let key = match discovery.map(Discovery::kept_as) {
-        Some(Some(other)) => digest(&[&hash(&other.encode().map_err(Error::other)?), &token]),
-        Some(None) => digest(&[&query, &token]),
-        None => digest(&[&query, &token, b"other"]),
-    };
-
     let is_shared = is_local && args.len() <= ARGS_BYTES_MAX;
     let sharing = if is_shared { ClientAnswers::sharing(route, read) } else { Sharing::None };
+
+    let datacenter = (!is_local).then(|| route.datacenter().to_owned());
     let Route { caller, is_prompt, .. } = *route;
+    let context = Context { query: read.query.boxed(), args, may: Arc::clone(read.may), caller, is_prompt, datacenter };
+    context.into_question(discovery, sharing)
+}
+
+/// Answers of other datacenters are not corrected, so they need none.
+fn unfiltered(question: &Question) -> Option<Question> {
+    let Shape::Instances(filtered) = &question.shape else { return None };
+    let Context { may, caller, is_prompt, datacenter: None, .. } = Context::of(question) else { return None };
+
+    let all = HealthServiceNodes(ServiceQuery { health_filter_type: HealthFilter::All, ..(**filtered).clone() });
+    let query = all.boxed();
+    let args = query.encode().ok()?.into();
     let context =
-        Box::new(Context { query: read.query.boxed(), args, may: Arc::clone(read.may), caller, is_prompt, datacenter });
-    Ok(Question { query, token, key, shape: discovery.map_or(Shape::Other, Discovery::shape), sharing, context })
+        Context { query, args, may: Arc::clone(may), caller: *caller, is_prompt: *is_prompt, datacenter: None };
+    context.into_question(Some(&all), question.sharing).ok()
 }
 
 fn error_of(refusal: Refusal) -> Error {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use answers::{Caching, Question, Read, Refresh, Shape, Sharing, digest};
+use answers::{Caching, Digest, Question, Read, Refresh, Shape, Sharing, digest};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use state::catalog::ServiceQuery;
@@ -72,6 +72,20 @@ impl Lookup {
         }
     }
 
+    fn question(self, token: Digest) -> Question {
+        let query = digest(&[&[self.form as u8]]);
+        let (shape, sharing) = match self.form {
+            Form::Listing => (Shape::Listing, Sharing::SameQuery),
+            _ => (Shape::Instances(Arc::new(self.query())), Sharing::Any),
+        };
+        let unfiltered = |question: &Question| {
+            let lookup = Lookup::of(question);
+            (lookup.form == Form::Passing).then(|| Lookup { form: Form::All, ..lookup }.question(question.token))
+        };
+
+        Question { query, token, key: digest(&[&query, &token]), shape, sharing, unfiltered, context: Box::new(self) }
+    }
+
     pub(super) fn of(question: &Question) -> Lookup {
         *question.context.downcast_ref().expect("all questions are made here")
     }
@@ -90,20 +104,14 @@ impl Request {
     }
 
     pub(super) fn read(&self, planted: Planted) -> Read {
-        let Lookup { token, form } = self.lookup;
-        let query = digest(&[&[form as u8]]);
-        let token = digest(&[&[if planted == Planted::TokensShareEntries { 0 } else { token as u8 }]]);
-        let key = digest(&[&query, &token]);
+        let token = if planted == Planted::TokensShareEntries { 0 } else { self.lookup.token as u8 };
+        let question = self.lookup.question(digest(&[&[token]]));
 
-        let (shape, sharing) = match form {
-            Form::Listing => (Shape::Listing, Sharing::SameQuery),
-            _ => (Shape::Instances(Arc::new(self.lookup.query())), Sharing::Any),
-        };
         let is_stale = self.manner == Manner::Stale || planted == Planted::DefaultReadsAreStale;
-        let caching = Caching { key: digest(&[&key]), rights: Some(0), refresh: Refresh::Followed };
+        let caching = Caching { key: digest(&[&question.key]), rights: Some(0), refresh: Refresh::Followed };
 
         Read {
-            question: Arc::new(Question { query, token, key, shape, sharing, context: Box::new(self.lookup) }),
+            question: Arc::new(question),
             mode: if is_stale { ReadMode::Stale } else { ReadMode::Default },
             min_index: self.known.as_ref().map_or(Index(0), |(index, _)| *index),
             wait: WAIT,

@@ -1,0 +1,115 @@
+//! This agent reaches the servers again, but they still cannot reach the node of an instance.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use state::catalog::{CheckServiceNode, Node, NodeService, SERF_HEALTH, ServiceQuery};
+use state::health::{CRITICAL, HealthCheck, HealthFilter, PASSING};
+use state::{Index, QueryMeta, ReadMode};
+use wire::msgpack;
+
+use super::{Rig, read};
+use crate::chunks::Chunked;
+use crate::outage::{Heard, Member, Peers, Presence};
+use crate::{Found, Input, Outcome, Question, Read, Response, Shape};
+
+type Body = BTreeMap<String, Vec<CheckServiceNode>>;
+
+fn question(health_filter_type: HealthFilter) -> Question {
+    let shape = Shape::Instances(Arc::new(ServiceQuery { health_filter_type, ..ServiceQuery::default() }));
+    let plain = Arc::into_inner(read(health_filter_type as u8, 0).question).unwrap();
+    Question { shape, unfiltered: |_| Some(question(HealthFilter::All)), ..plain }
+}
+
+impl Rig {
+    /// After an outage in which gossip has seen the node "a" alive.
+    fn recovering() -> Rig {
+        let mut rig = Rig::new(1 << 20, 0);
+        assert_eq!(rig.passing(PASSING), 1);
+
+        rig.handle(Input::Probed { heard: Heard::Nothing, outrun: None });
+        rig.look_up();
+        let member = Member { presence: Presence::Alive, address: [10, 0, 0, 1].into(), reports: false };
+        rig.handle(Input::Gossip(Peers { alive: 3, clients: 3, is_unheard: false }, vec![("a".into(), Some(member))]));
+        rig.probe_after(0);
+        rig
+    }
+
+    fn probe_after(&mut self, seconds: u64) {
+        self.pass(1000 * seconds);
+        self.handle(Input::Probed { heard: Heard::Leader, outrun: None });
+    }
+
+    fn look_up(&mut self) {
+        self.begin(Read { question: Arc::new(question(HealthFilter::OnlyPassing)), ..read("", 0) });
+    }
+
+    /// The catalog has one instance on "a", whose `serfHealth` has this status.
+    fn serve(&mut self, status: &str) {
+        let asked = Arc::clone(&self.calls[0].parts[0].question);
+        let Shape::Instances(query) = &asked.shape else { panic!("it is a health lookup") };
+        let check = HealthCheck { check_id: SERF_HEALTH.into(), status: status.into(), ..HealthCheck::default() };
+        let mut rows = vec![CheckServiceNode {
+            node: Arc::new(Node { node: "a".into(), ..Node::default() }),
+            service: Arc::new(NodeService::default()),
+            checks: vec![Arc::new(check)],
+        }];
+        rows.retain(|row| row.passes(query.health_filter_type, &[]));
+
+        self.index += 1;
+        let is_empty = rows.is_empty();
+        let body = Chunked::whole(msgpack::to_vec(&Body::from([("Nodes".into(), rows)])).unwrap().into());
+        let index = Index(self.index.into());
+        let meta = QueryMeta { index, known_leader: true, mode: ReadMode::Stale, ..QueryMeta::default() };
+        self.reply(
+            |_| true,
+            Some(Outcome::Found(Found { response: Response::new(asked.query, body, is_empty), meta })),
+        );
+    }
+
+    fn listed(&mut self) -> usize {
+        let answer = self.ended.pop().flatten().unwrap();
+        msgpack::from_slice::<Body>(&answer.found.response.body.bytes).unwrap()["Nodes"].len()
+    }
+
+    fn passing(&mut self, status: &str) -> usize {
+        self.look_up();
+        self.serve(status);
+        self.listed()
+    }
+}
+
+#[test]
+fn a_running_node_stays_listed_while_the_servers_take_it_for_failed() {
+    let mut rig = Rig::recovering();
+    let listed: Vec<_> = (0..70)
+        .map(|_| {
+            rig.probe_after(10);
+            rig.passing(CRITICAL)
+        })
+        .collect();
+
+    assert_eq!(listed, [[1; 60].as_slice(), &[0; 10]].concat(), "the corrections end after ten minutes");
+}
+
+#[test]
+fn corrections_end_when_the_catalog_has_caught_up() {
+    let mut rig = Rig::recovering();
+    let corrects = [CRITICAL, PASSING, PASSING].map(|status| {
+        rig.probe_after(10);
+        assert_eq!(rig.passing(status), 1);
+        rig.answers.corrects()
+    });
+
+    assert_eq!(corrects, [true, true, false]);
+}
+
+#[test]
+fn a_reply_that_comes_after_the_corrections_is_still_filtered() {
+    let mut rig = Rig::recovering();
+    rig.look_up();
+    rig.probe_after(20);
+
+    rig.serve(CRITICAL);
+    assert_eq!(rig.listed(), 0);
+}
