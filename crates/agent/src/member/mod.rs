@@ -10,7 +10,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use arc_swap::ArcSwap;
+use acl::Secret;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use ca::PrivateKey;
 use cluster::LocalServer;
 use cluster::features::member::{Enroll, Enrolled};
@@ -53,6 +54,8 @@ pub struct Membership {
     key: PrivateKey,
     tls: Members,
     stored: ArcSwap<Stored>,
+    /// The default token before its last change. The agent uses it until it has reloaded.
+    former_default: ArcSwapOption<Secret>,
     /// The last generation that the leader has gossiped; zero once it is dealt with.
     hinted: AtomicU64,
     woken: Notify,
@@ -67,12 +70,33 @@ impl Membership {
         trust(&tls, stored.grant.clone(), None);
 
         let stored = ArcSwap::from_pointee(stored);
-        Ok(Membership { host, key, tls, stored, hinted: 0.into(), woken: Notify::new(), fault: Mutex::default() })
+        Ok(Membership {
+            host,
+            key,
+            tls,
+            stored,
+            former_default: ArcSwapOption::empty(),
+            hinted: 0.into(),
+            woken: Notify::new(),
+            fault: Mutex::default(),
+        })
     }
 
     #[must_use]
     pub fn stored(&self) -> Arc<Stored> {
         self.stored.load_full()
+    }
+
+    fn replace_stored(&self, new: Arc<Stored>) {
+        let old = &self.stored().grant.default_token;
+        if *old != new.grant.default_token {
+            self.former_default.store(Some(Arc::new(old.clone())));
+        }
+        self.stored.store(new);
+    }
+
+    fn has_granted(&self, default: &Secret) -> bool {
+        *default == self.stored.load().grant.default_token || self.former_default.load().as_deref() == Some(default)
     }
 }
 
@@ -92,7 +116,7 @@ impl Agent {
     #[must_use]
     pub fn withholds_default_token(&self, caller: Option<IpAddr>) -> bool {
         let Some(membership) = self.shared.membership.get() else { return false };
-        let is_granted = || self.with_own_tokens(|own| own.default == membership.stored.load().grant.default_token);
+        let is_granted = || self.with_own_tokens(|own| membership.has_granted(&own.default));
 
         caller.is_some_and(|address| !address.to_canonical().is_loopback()) && is_granted()
     }

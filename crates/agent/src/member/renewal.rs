@@ -160,7 +160,7 @@ impl Membership {
         }
 
         let stored = Arc::new(stored);
-        self.stored.store(Arc::clone(&stored));
+        self.replace_stored(Arc::clone(&stored));
         if *stored != *before {
             self.store(stored).await;
         }
