@@ -58,11 +58,11 @@ pub fn load(sources: &Sources, host: &Host) -> Result<Loaded, Error> {
 
 /// Reads the files that the flags name, then [`load`]s on this machine.
 pub fn load_here(flags: Flags) -> Result<Loaded, Error> {
-    load_here_over(None, flags)
+    load_here_over(Vec::new(), flags)
 }
 
-/// The same, with a source that all files and flags override.
-pub fn load_here_over(base: Option<sources::Source>, flags: Flags) -> Result<Loaded, Error> {
+/// The same, with sources that all files and flags override.
+pub fn load_here_over(base: Vec<sources::Source>, flags: Flags) -> Result<Loaded, Error> {
     let mut sources = Sources::read(flags)?;
     sources.files.splice(0..0, base);
     let loaded = load(&sources, &Host::of_this_process())?;

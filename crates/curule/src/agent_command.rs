@@ -443,8 +443,9 @@ fn load_again(arguments: &[String], identities: &Identities) -> Result<Loaded, S
     let flags = Flags::parse(arguments).map_err(|error| error.to_string())?;
     let granted = identities.enrollment.as_ref().map(|enrollment| enrollment.config());
     let checks_name = granted.iter().flat_map(|config| &config.tls).any(|tls| tls.verify_server_hostname);
-    let of_member = identities.member.as_ref().map(|(own, at_start)| member::source(at_start, &own.stored().grant));
-    let loaded = config::load_here_over(granted.map(crate::enrollment::source).or(of_member), flags);
+    let of_member = identities.member.as_ref().map(|(own, at_start)| member::sources(at_start, &own.stored().grant));
+    let base = granted.map(|granted| vec![crate::enrollment::source(granted)]).or(of_member);
+    let loaded = config::load_here_over(base.unwrap_or_default(), flags);
     let mut loaded = definitions::checked(loaded.map_err(|error| error.to_string())?)?;
     // The agent's own files cannot turn this off.
     loaded.runtime.tls.internal_rpc.verify_server_hostname |= checks_name;

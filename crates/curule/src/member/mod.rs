@@ -14,14 +14,39 @@ use config::sources::Source;
 use config::{Format, Runtime};
 use net::blocking::{CREDENTIALS, DATA_DIRECTORY};
 use net::tls::members::Members;
-use serde_json::{Value, json};
+use serde_json::json;
 use state::member::{Addresses, Applicant, Grant, Ticket};
 
 pub(crate) const COMMANDS: &[Command] = &[init::INIT, join::JOIN];
 
 const RETRY: Backoff = Backoff { min: Duration::from_secs(1), max: Duration::from_secs(30) };
-/// A member may be off for any time. One that was removed is refused by its key.
-const REJOIN_AGE_MAX: &str = "876000h";
+/// The settings of each managed cluster. `cluster.hcl` shows them, and they hold without that file too.
+///
+/// A server may be off for any time, because one that was removed is refused by its key.
+const SECURED: &str = r#"server_rejoin_age_max = "876000h"
+
+# The certificate, the gossip key, the agent's tokens and the servers' addresses are in the data directory.
+cluster {
+  managed = true
+}
+
+acl {
+  enabled        = true
+  default_policy = "deny"
+}
+
+tls {
+  internal_rpc {
+    verify_incoming        = true
+    verify_outgoing        = true
+    verify_server_hostname = true
+  }
+}
+
+offline_discovery {
+  default_reads = true
+}
+"#;
 
 fn host(runtime: &Runtime, node_id: &str, invitation: Option<Ticket>) -> Host {
     let addresses = Addresses {
@@ -91,31 +116,23 @@ async fn join_patiently(host: &Host, ticket: &Ticket) -> Stored {
     }
 }
 
-/// The settings of each managed cluster. `cluster.hcl` shows them too.
-fn secured() -> Value {
-    json!({
-        "acl": {"enabled": true, "default_policy": "deny"},
-        "tls": {"internal_rpc": {"verify_incoming": true, "verify_outgoing": true, "verify_server_hostname": true}},
-        "offline_discovery": {"default_reads": true},
-        "server_rejoin_age_max": REJOIN_AGE_MAX,
-    })
-}
-
-/// The settings from the cluster, as a file that the agent's own files override. Only the tokens follow `current`: a
+/// The settings from the cluster, as files that the agent's own files override. Only the tokens follow `current`: a
 /// reload would report each other change.
-pub(crate) fn source(at_start: &Stored, current: &Grant) -> Source {
+pub(crate) fn sources(at_start: &Stored, current: &Grant) -> Vec<Source> {
     let Stored { grant, seeds } = at_start;
     // Names and clouds may lead to newer servers. An address with a port is one for RPC.
     let seeds = seeds.iter().filter(|seed| !seed.contains(':') || seed.contains("provider="));
 
-    let mut file = secured();
-    file["node_name"] = json!(grant.name);
-    file["datacenter"] = json!(grant.datacenter);
-    file["server"] = json!(grant.is_server);
-    file["retry_join"] = json!(Vec::from_iter(grant.gossip_addresses().chain(seeds)));
-    file["acl"]["tokens"] = json!({"agent": current.agent_token.expose(), "default": current.default_token.expose()});
+    let granted = json!({
+        "node_name": grant.name,
+        "datacenter": grant.datacenter,
+        "server": grant.is_server,
+        "retry_join": Vec::from_iter(grant.gossip_addresses().chain(seeds)),
+        "acl": {"tokens": {"agent": current.agent_token.expose(), "default": current.default_token.expose()}},
+    });
 
-    Source { name: "identity".to_owned(), format: Format::Json, text: file.to_string().into_bytes() }
+    let source = |format, text: &str| Source { name: "identity".to_owned(), format, text: text.into() };
+    vec![source(Format::Hcl, SECURED), source(Format::Json, &granted.to_string())]
 }
 
 /// Refuses a configuration that makes this host another one than the cluster has listed.

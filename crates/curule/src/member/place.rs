@@ -15,7 +15,7 @@ use config::{Flags, Format, Host, Runtime, Sources};
 use go::flags::{Flag, Kind};
 use go::quote;
 
-use super::REJOIN_AGE_MAX;
+use super::SECURED;
 use crate::node_id;
 
 const FILE: &str = "cluster.hcl";
@@ -154,33 +154,7 @@ fn settings(is_server: bool, values: [&str; 4]) -> String {
         let _ = writeln!(text, "{key} = {}", quote(value));
     }
 
-    text + &format!(
-        r#"server = {is_server}
-server_rejoin_age_max = "{REJOIN_AGE_MAX}"
-
-# The certificate, the gossip key, the agent's tokens and the servers' addresses are in the data directory.
-cluster {{
-  managed = true
-}}
-
-acl {{
-  enabled        = true
-  default_policy = "deny"
-}}
-
-tls {{
-  internal_rpc {{
-    verify_incoming        = true
-    verify_outgoing        = true
-    verify_server_hostname = true
-  }}
-}}
-
-offline_discovery {{
-  default_reads = true
-}}
-"#
-    )
+    format!("{text}server = {is_server}\n{SECURED}")
 }
 
 fn hcl(name: &str, text: &str) -> Source {

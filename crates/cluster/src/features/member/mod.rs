@@ -10,7 +10,6 @@ mod orders;
 use acl::{AllowAll, Secret};
 use ca::{KeyKind, PrivateKey};
 use server::wall_clock;
-use state::acl::admit::FreshIds;
 use state::member::{Authority, MemberCommand, NewKeys};
 use state::{Command, Level};
 
@@ -20,7 +19,7 @@ pub use self::enroll::{Enroll, Enrolled, Voucher};
 pub use self::expel::{Expel, Expelled};
 pub use self::orders::{ClusterStatus, Invite, Invited, Revoke, Rotate};
 use super::ca::generate_key;
-use crate::tokens::endpoint::fresh_id;
+pub use crate::tokens::endpoint::new_token_ids;
 use crate::{Error, LocalServer, MethodSpec};
 
 /// Operators must be able to repair an overloaded cluster, and hosts to stay in it.
@@ -36,11 +35,6 @@ pub async fn new_key() -> Result<PrivateKey, ca::Error> {
 #[must_use]
 pub fn new_gossip_key() -> Secret {
     Secret::new(wire::base64::encode(&rand::random::<[u8; 32]>()))
-}
-
-#[must_use]
-pub fn new_token_ids() -> FreshIds {
-    FreshIds { accessor_id: fresh_id(), secret_id: Secret::new(fresh_id()) }
 }
 
 /// A new gossip key, and a new root.

@@ -10,7 +10,7 @@ use state::Level;
 use state::acl::admit::{self, Lifetimes, Origin};
 use state::acl::{AclCommand, AuthMethod, Token, TokenBatchDelete};
 
-use super::token::{fresh, store};
+use super::token::{new_token_ids, store};
 use super::{AuthMethods, change_acls, has_global_method, permit_acls};
 use crate::route::endpoint::Endpoint;
 use crate::rpc::audit::Object;
@@ -103,7 +103,7 @@ pub(super) async fn grant(
     if state.level() >= Level::REPAIR {
         token.subject = subject.clone();
     }
-    let token = admit::new_token(&state, token, fresh(), wall_clock(), Lifetimes::default(), Origin::Login)?;
+    let token = admit::new_token(&state, token, new_token_ids(), wall_clock(), Lifetimes::default(), Origin::Login)?;
     // The caller's audit log gets the subject at every level.
     store(server, token, Origin::Login).await.map(|token| Token { subject, ..token })
 }

@@ -31,7 +31,7 @@ pub use self::oidc::{OidcBegin, OidcLogin, OidcMethods};
 pub use self::policy::{PolicyDelete, PolicySet};
 pub use self::question::{Allowed, AuthorizationRequest, Authorize, Explain, Explained, PolicyResolve, RoleResolve};
 pub use self::role::{RoleDelete, RoleSet};
-pub use self::token::{TokenClone, TokenDelete, TokenSet, create_agent_token};
+pub use self::token::{TokenClone, TokenDelete, TokenSet, create_agent_token, new_token_ids};
 use super::auth_method::Verifier;
 use crate::{Error, LocalServer};
 

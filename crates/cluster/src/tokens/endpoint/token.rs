@@ -50,7 +50,14 @@ impl Endpoint for TokenSet {
         }
         // Compat: a request without an accessor id creates a token.
         let token = if self.create || self.acl_token.accessor_id.is_empty() {
-            admit::new_token(&state, self.acl_token, fresh(), wall_clock(), Lifetimes::default(), Origin::Request)?
+            admit::new_token(
+                &state,
+                self.acl_token,
+                new_token_ids(),
+                wall_clock(),
+                Lifetimes::default(),
+                Origin::Request,
+            )?
         } else {
             admit::changed_token(&state, self.acl_token, wall_clock())?
         };
@@ -90,7 +97,7 @@ impl Endpoint for TokenClone {
         let (state, now) = (permit_acl_change(server, &**may)?, wall_clock());
         let Token { accessor_id, description, .. } = self.acl_token;
         let token = admit::cloned_token(&state, &accessor_id, &description, now)?;
-        let token = admit::new_token(&state, token, fresh(), now, Lifetimes::default(), Origin::Request)?;
+        let token = admit::new_token(&state, token, new_token_ids(), now, Lifetimes::default(), Origin::Request)?;
         store(server, token, Origin::Request).await
     }
 }
@@ -128,13 +135,14 @@ impl Endpoint for TokenDelete {
 
 /// Creates the token of an enrolled agent. Unlike in a request, its node name may contain capitals and dots.
 pub async fn create_agent_token(server: &LocalServer, token: Token) -> Result<Token, Error> {
-    let FreshIds { accessor_id, secret_id } = fresh();
+    let FreshIds { accessor_id, secret_id } = new_token_ids();
     let mut token = Token { accessor_id, secret_id, create_time: wall_clock(), ..token };
     token.set_hash();
     store(server, token, Origin::Request).await
 }
 
-pub(super) fn fresh() -> FreshIds {
+#[must_use]
+pub fn new_token_ids() -> FreshIds {
     FreshIds { accessor_id: fresh_id(), secret_id: Secret::new(fresh_id()) }
 }
 
