@@ -65,6 +65,11 @@ pub struct Member {
 }
 
 impl Member {
+    #[must_use]
+    pub fn is_alive(&self) -> bool {
+        self.status == 1
+    }
+
     fn of(member: &gossip::serf::member::Member) -> Member {
         let [protocol_min, protocol_max, protocol_cur, delegate_min, delegate_max, delegate_cur] = member.versions;
         Member {

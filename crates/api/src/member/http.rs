@@ -1,5 +1,7 @@
 //! `/v1/operator/cluster`. Consul has no such routes.
 
+use std::collections::BTreeSet;
+
 use cluster::features::member::{ClusterStatus, Expel, Invite, Revoke, Rotate};
 use serde::de::DeserializeOwned;
 
@@ -52,7 +54,15 @@ pub fn routes() -> Vec<Route> {
 }
 
 async fn status(api: &Api, caller: &Caller) -> Result<Reply, Failure> {
-    Ok(Reply::json(&caller.cluster(api).run(&ClusterStatus {}, &caller.may).await?))
+    let mut status = caller.cluster(api).run(&ClusterStatus {}, &caller.may).await?;
+
+    if let Some(gossiped) = api.agent.members(false).filter(|_| caller.elsewhere.is_none()) {
+        let alive: BTreeSet<_> = gossiped.iter().filter(|it| it.is_alive()).map(|it| it.name.to_lowercase()).collect();
+        for member in status.members.iter_mut().filter(|member| !alive.contains(&member.node.to_lowercase())) {
+            member.unconfirmed = std::mem::take(&mut member.running);
+        }
+    }
+    Ok(Reply::json(&status))
 }
 
 async fn invite(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {

@@ -65,9 +65,12 @@ fn status(invocation: &mut Invocation<'_>) -> Exit {
 
 fn row(member: &MemberStatus) -> [String; 7] {
     let role = if member.server { "server" } else { "client" };
+    let keys = if member.current { "current" } else { "behind" };
     let (status, keys) = match member {
         MemberStatus { expelled_at: Some(_), .. } => ("expelled", ""),
-        _ => (if member.running { "running" } else { "off" }, if member.current { "current" } else { "behind" }),
+        MemberStatus { unconfirmed: true, .. } => ("unknown", keys),
+        MemberStatus { running: true, .. } => ("running", keys),
+        _ => ("off", keys),
     };
     let overdue = if member.renewal_overdue { " (renewal overdue)" } else { "" };
     let ends = member.certificate_expires.map(|end| seconds(Some(end)) + overdue).unwrap_or_default();
@@ -107,7 +110,8 @@ pub(super) fn await_rotation(invocation: &mut Invocation<'_>) -> Exit {
     };
 
     let behind = |running| {
-        let members = status.members.iter().filter(|member| !member.current && member.running == running);
+        let members =
+            status.members.iter().filter(|member| !member.current && (member.running || member.unconfirmed) == running);
         Some(members.map(|member| member.node.as_str()).collect::<Vec<_>>().join(", ")).filter(|it| !it.is_empty())
     };
     let name = &invocation.program.name;

@@ -296,6 +296,7 @@ fn a_host_that_has_missed_rotations_returns_by_itself() {
 fn a_backup_restores_onto_a_new_machine_and_client_agents_follow() {
     let founder = Founder::new(Host::new("s1"), &[]);
     let (_host, client) = founder.add("c1", &["-service=web"]);
+    let (_dead_host, dead) = founder.add("c3", &[]);
     founder.order(&["kv", "put", "a", "kept"]).unwrap();
     let backup = founder.host.home.path().join("backup.snap").display().to_string();
     founder.order(&["snapshot", "save", &backup]).unwrap();
@@ -305,10 +306,18 @@ fn a_backup_restores_onto_a_new_machine_and_client_agents_follow() {
     founder.order(&["snapshot", "restore", &backup]).unwrap();
     assert_eq!(register(&later, "db"), 200);
 
+    dead.crash();
+    wait_until("c1 knows that c3 is dead", || {
+        let members = founder.get(&client, "/v1/agent/members").json();
+        members.as_array().unwrap().iter().any(|member| member["Name"] == "c3" && member["Status"] == 4)
+    });
     founder.agent.crash();
     let machine = Host { http: founder.host.http, ..Host::new("s9") };
     fs::copy(founder.host.etc().join("own.hcl"), machine.etc().join("own.hcl")).unwrap();
     let restored = Founder::new(machine, &["-restore", &backup]);
+
+    let dead = restored.member(&restored.agent, "c3").unwrap();
+    assert_eq!(dead["Running"], false, "the backup's catalog has it as running");
 
     restored.await_current(&restored.agent, "c1");
     wait_until("the old token reads the old key", || {
@@ -339,6 +348,9 @@ fn an_image_joins_with_the_invitation_of_its_group_and_again_after_it_was_forgot
 
     founder.order(&["cluster", "expel", "-group=web"]).unwrap();
     assert_refused(Host::new("web-2").set_up("join", &[&invitation]), "revoked");
+
+    founder.order(&["cluster", "expel", "-group=web"]).unwrap();
+    assert_eq!(founder.host.home.log().matches("expelled: nodes=").count(), 1, "repeating it changes nothing");
 }
 
 #[test]

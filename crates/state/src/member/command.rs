@@ -56,7 +56,7 @@ pub struct Renewal {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Expulsion {
-    /// In a managed cluster, only their keys count.
+    /// They are barred, also if they are not listed.
     pub members: Vec<Member>,
     /// Also all members and invitations of this group.
     pub group: String,

@@ -154,6 +154,14 @@ impl State {
         if is_known { Ok(()) } else { Err(Error::not_found(format!("there is no group {group:?}"))) }
     }
 
+    /// Whether a group has neither a member nor an invitation that could still be revoked.
+    #[must_use]
+    pub fn has_group_ended(&self, group: &str) -> bool {
+        let mut invitations = self.member.invitations.values().filter(|invitation| invitation.terms.group == group);
+        invitations.all(|invitation| invitation.is_revoked && invitation.voided_at.is_none())
+            && self.members().all(|member| member.group != group)
+    }
+
     /// Whether gossip sees this member, as far as the catalog knows.
     #[must_use]
     pub fn is_running(&self, member: &Member) -> bool {

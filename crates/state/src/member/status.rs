@@ -32,6 +32,8 @@ pub struct MemberStatus {
     pub server: bool,
     pub group: String,
     pub running: bool,
+    /// The catalog has it as running, but the asked agent's gossip does not, as after a restore. That agent sets it.
+    pub unconfirmed: bool,
     /// Whether it has confirmed the current keys.
     pub current: bool,
     pub certificate_expires: Option<GoTime>,
@@ -91,6 +93,7 @@ impl State {
             server: member.is_server,
             group: member.group.clone(),
             running,
+            unconfirmed: false,
             current: authority.is_some_and(|authority| authority.generation == member.generation),
             certificate_expires: authority.map(|_| GoTime::from_unix(member.expires, 0)),
             renewal_overdue: running && authority.is_some_and(|it| now > member.expires - it.certificate_ttl / 4),

@@ -71,7 +71,10 @@ impl Endpoint for Expel {
             group: members.first().filter(|_| self.group.is_empty()).map(|it| it.group.clone()).unwrap_or_default(),
             own_agent: false,
         };
-        let is_done = !members.is_empty() && members.iter().all(|member| member.expelled_at.is_some());
+        let is_done = match self.group.as_str() {
+            "" => members.iter().all(|member| member.expelled_at.is_some()),
+            group => state.has_group_ended(group),
+        };
         if !is_done || is_in_raft(server, &members) {
             self.carry_out(server, &members).await?;
             tracing::warn!(target: "agent.server.cluster", nodes = expelled.nodes.join(","), "expelled");
