@@ -113,6 +113,20 @@ class Alone(Case):
         statuses = {name: check["Status"] for name, check in agent.get("agent/checks").items()}
         self.assertEqual(statuses, {"open": "passing", "closed": "critical"})
 
+    def test_checks_find_what_go_finds(self):
+        agent = Agent(self.home, "dev", "127.0.0.1")
+        self.start("agent", "-dev", "-enable-script-checks", log=agent.log)
+        wait_until("it leads", lambda: agent.get("status/leader"))
+        (self.home / "probe.cmd").write_text("@echo fine\r\n")
+        for name, kind in [
+            ("any address", {"TCP": "0.0.0.0:8500"}),
+            ("any address of IPv6", {"HTTP": "http://[::]:8500/v1/status/leader"}),
+            ("no extension", {"Args": [windows_path(self.home / "probe")]}),
+        ]:
+            self.assertTrue(agent.put("agent/check/register", {"Name": name, "Interval": "1s"} | kind))
+        wait_until("all have run", lambda: all(check["Output"] for check in agent.get("agent/checks").values()))
+        self.assertEqual([check["Status"] for check in agent.get("agent/checks").values()], ["passing"] * 3)
+
     def test_what_windows_lacks_is_refused(self):
         data = self.home / "data"
         for words, expected in [

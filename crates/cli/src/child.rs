@@ -14,23 +14,13 @@ use crate::Environment;
 /// The command to run. With `shell`, the words are joined and passed to a shell; otherwise they are a program and its
 /// arguments.
 pub fn command(words: &[String], shell: bool, environment: &Environment) -> Result<Command, String> {
-    command_with(|program| Command::new(program), words, shell, environment)
-}
-
-/// Like [`command`], for a caller that starts programs in its own way.
-pub fn command_with(
-    new: fn(&OsStr) -> Command,
-    words: &[String],
-    shell: bool,
-    environment: &Environment,
-) -> Result<Command, String> {
     if shell {
-        let mut command = new(programs::shell(environment.get("SHELL").map(OsStr::new)));
+        let mut command = programs::command(programs::shell(environment.get("SHELL").map(OsStr::new)));
         programs::pass_to_shell(&mut command, words.join(" ").as_ref());
         return Ok(command);
     }
     let (program, arguments) = words.split_first().ok_or("need an executable to run")?;
-    let mut command = new(program.as_ref());
+    let mut command = programs::command(program);
     command.args(arguments);
     Ok(command)
 }

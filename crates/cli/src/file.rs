@@ -22,7 +22,7 @@ pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> Result<(), String> {
     let aside = PathBuf::from(aside);
     let file = platform::files::with_mode(mode).write(true).create_new(true).open(&aside);
     let mut file = file.map_err(|error| told("open", &aside, error))?;
-    let written = file.write_all(bytes).and_then(|()| file.sync_all());
+    let written = file.write_all(bytes).and_then(|()| platform::files::sync_all(&file));
     written.and_then(|()| fs::rename(&aside, path)).map_err(|error| {
         let _ = fs::remove_file(&aside);
         told("write", path, error)

@@ -41,7 +41,8 @@ pub(crate) async fn exists(path: impl AsRef<Path>) -> bool {
 pub(crate) async fn output(name: &str, mut command: Command) -> Result<Vec<u8>, String> {
     command.env_remove("NOTIFY_SOCKET").stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
     let run = async {
-        let (mut child, mut printed) = (PROGRAMS.run(move || command.kill_on_drop(true).spawn()).await?, Vec::new());
+        let mut child = PROGRAMS.run(move || platform::programs::spawn(command.kill_on_drop(true))).await?;
+        let mut printed = Vec::new();
         child.stdout.take().expect("it is piped").take(BYTES_MAX).read_to_end(&mut printed).await?;
         std::io::Result::Ok((child.wait().await?, printed))
     };

@@ -57,7 +57,7 @@ fn write_in(home: &Path, bytes: &[u8]) -> Result<(), StoreError> {
         let mut file = files::open(&scratch, private().create(true).truncate(true).write(true))?;
         file.write_all(&crc32fast::hash(bytes).to_le_bytes())?;
         file.write_all(bytes)?;
-        file.sync_all()?;
+        platform::files::sync_all(&file)?;
         fs::rename(&scratch, &path)
     })();
     written.map_err(|error| failed(&path, "cannot write", &error))?;

@@ -111,7 +111,8 @@ pub(crate) fn preserve(data_dir: &Path, dir: &Path) -> Result<(), StoreError> {
 pub(crate) fn write_note(dir: &Path, description: &str) -> Result<(), StoreError> {
     let path = dir.join(NOTE);
     let file = files::open(&path, private().write(true).create(true).truncate(true));
-    let written = file.and_then(|mut file| file.write_all(description.as_bytes()).and_then(|()| file.sync_all()));
+    let written = file
+        .and_then(|mut file| file.write_all(description.as_bytes()).and_then(|()| platform::files::sync_all(&file)));
     written.map_err(|error| failed(&path, "cannot write", &error))?;
     sync_dir(dir)
 }

@@ -101,7 +101,7 @@ impl LogFile for File {
     }
 
     fn sync_data(&mut self) -> io::Result<()> {
-        File::sync_data(self)
+        platform::files::sync_data(self)
     }
 
     fn set_len(&mut self, length: u64) -> io::Result<()> {

@@ -24,7 +24,8 @@ impl ImportNote {
         let (raft, path) = (raft_dir(data_dir), self.path(data_dir));
         make_dir(&raft)?;
         let file = private().write(true).create_new(true).open(&path);
-        let written = file.and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()));
+        let written =
+            file.and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| platform::files::sync_all(&file)));
         written.map_err(|error| broken(&path, "cannot write", &error))?;
         sync_dir(&raft)
     }

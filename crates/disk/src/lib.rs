@@ -75,7 +75,7 @@ pub fn open(data_dir: &Path) -> Result<Box<dyn LogStore>, StoreError> {
 pub fn write_backup(data_dir: &Path, name: &str, archive: &[u8]) -> Result<(), StoreError> {
     let (path, scratch) = (data_dir.join(name), data_dir.join(format!("{name}.tmp")));
     let file = private().write(true).create(true).truncate(true).open(&scratch);
-    let written = file.and_then(|mut file| file.write_all(archive).and_then(|()| file.sync_all()));
+    let written = file.and_then(|mut file| file.write_all(archive).and_then(|()| platform::files::sync_all(&file)));
     written.and_then(|()| fs::rename(&scratch, &path)).map_err(|error| failed(&path, "cannot write", &error))?;
     sync_dir(data_dir)
 }

@@ -52,7 +52,7 @@ impl Write for Checked<'_> {
         self.size += count as u64;
         self.unsynced += count as u64;
         if self.unsynced >= SYNC_STEP {
-            self.inner.sync_data()?;
+            platform::files::sync_data(&self.inner)?;
             self.unsynced = 0;
         }
         Ok(count)
@@ -110,13 +110,13 @@ pub fn write_snapshot(
         let mut out = BufWriter::with_capacity(1 << 18, checked);
         write(&mut out)?;
         let Checked { inner, crc, size, .. } = out.into_inner().map_err(io::IntoInnerError::into_error)?;
-        inner.sync_all()?;
+        platform::files::sync_all(&inner)?;
         let meta =
             Meta { version: VERSION, id: id.clone(), index: meta.index, term: meta.term, size, crc32: crc.finalize() };
         let file = files::open(&scratch.join("meta.json"), private().create_new(true).write(true))?;
         let meta = serde_json::to_vec(&meta)?;
         with_room(data_dir, 0, || file.write_all_at(&meta, 0))?;
-        file.sync_all()?;
+        platform::files::sync_all(&file)?;
         files::with_reserve(|| Syncable::open(&scratch))?.sync()?;
         fs::rename(&scratch, &place)
     })();

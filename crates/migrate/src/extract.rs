@@ -83,7 +83,7 @@ fn write(data_dir: &Path, room: Option<&Path>, file: File, path: &str) -> Result
         Some(room) => crate::set_aside::extract(data_dir, room, &mut out)?,
         None => server::extract_consul_archive(data_dir, &mut out)?,
     };
-    let written = out.flush().and_then(|()| out.get_ref().sync_all());
+    let written = out.flush().and_then(|()| platform::files::sync_all(out.get_ref()));
     written.map_err(|error| format!("write {path}: {error}"))?;
     Ok(extracted)
 }

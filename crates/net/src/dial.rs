@@ -13,7 +13,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use platform::sockets::{UnixStream, connect_unix};
+use platform::sockets::{UnixStream, connect_unix, dialable};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::Instant;
@@ -50,7 +50,7 @@ pub(crate) async fn tcp_where(
     if targets.is_empty() {
         return Err(DialError { network: "tcp", address: None, cause: DialCause::NotAllowed });
     }
-    let stream = race(address, targets, deadline, TcpStream::connect).await?;
+    let stream = race(address, targets, deadline, |target| TcpStream::connect(dialable(target))).await?;
     Ok(Stream::Plain(Socket::from_tcp(stream)))
 }
 
@@ -152,6 +152,7 @@ pub async fn udp(address: &str, timeout: Option<Duration>, networks: &Networks) 
 }
 
 pub(crate) async fn udp_socket(target: SocketAddr) -> io::Result<UdpSocket> {
+    let target = dialable(target);
     let any = if target.is_ipv4() { IpAddr::from(Ipv4Addr::UNSPECIFIED) } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind(SocketAddr::new(any, 0)).await?;
     socket.connect(target).await?;

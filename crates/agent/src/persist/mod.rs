@@ -30,7 +30,7 @@ pub(crate) fn write_private_pieces(path: &Path, pieces: &[impl AsRef<[u8]>]) -> 
     let file = platform::files::private().write(true).create(true).truncate(true).open(&aside)?;
     let mut file = io::BufWriter::with_capacity(64 << 10, file);
     pieces.iter().try_for_each(|piece| file.write_all(piece.as_ref()))?;
-    file.into_inner()?.sync_all()?;
+    platform::files::sync_all(&file.into_inner()?)?;
     fs::rename(&aside, path)?;
     platform::files::sync(dir)
 }

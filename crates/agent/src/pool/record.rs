@@ -85,13 +85,13 @@ fn put(path: &Path, write: &SnapshotWrite) -> io::Result<()> {
         SnapshotWrite::AppendDurably(line) => {
             let mut file = open()?;
             file.write_all(line.as_bytes())?;
-            file.sync_data()
+            platform::files::sync_data(&file)
         }
         SnapshotWrite::Replace(text) => {
             let beside = path.with_extension("snapshot.compact");
             let mut compact = platform::files::with_mode(MODE).create(true).truncate(true).write(true).open(&beside)?;
             compact.write_all(text.as_bytes())?;
-            compact.sync_all()?;
+            platform::files::sync_all(&compact)?;
             fs::rename(&beside, path)
         }
     }

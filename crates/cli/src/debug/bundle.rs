@@ -57,7 +57,7 @@ impl Bundle {
     fn pack(&self, file: File) -> io::Result<()> {
         let mut tar = tar::Builder::new(GzEncoder::new(file, Compression::default()));
         tar.append_dir_all(self.directory.file_name().unwrap_or_default(), &self.directory)?;
-        tar.into_inner()?.finish()?.sync_all()
+        platform::files::sync_all(&tar.into_inner()?.finish()?)
     }
 }
 

@@ -168,7 +168,7 @@ async fn write_file(body: Incoming, path: &str) -> Result<(), String> {
     let create = platform::files::with_mode(FILE_MODE).write(true).create(true).truncate(true).open(path);
     let mut file = create.map_err(|error| opening(path, &error))?;
     copy_body(body, &mut file, path).await?;
-    file.sync_all().map_err(|error| format!("sync {path}: {}", reason(&error)))
+    platform::files::sync_all(&file).map_err(|error| format!("sync {path}: {}", reason(&error)))
 }
 
 async fn copy_body(mut body: Incoming, file: &mut File, path: &str) -> Result<(), String> {

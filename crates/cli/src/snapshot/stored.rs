@@ -169,7 +169,8 @@ fn fetch(invocation: &mut Invocation<'_>) -> Exit {
         }
         match download(invocation, one, &path) {
             Ok((file, contents)) if one.is_usable(invocation, &contents) => {
-                let kept = file.as_file().sync_all().and_then(|()| file.persist(&path).map_err(|error| error.error));
+                let kept = platform::files::sync_all(file.as_file())
+                    .and_then(|()| file.persist(&path).map_err(|error| error.error));
                 kept.map_err(|error| format!("Error writing {path}: {}", go::reason(&error)))?;
                 invocation.io.say(format_args!("Fetched {} of {}", one.backup.name, seconds(Some(one.backup.time))));
                 return Ok(0);
@@ -188,7 +189,8 @@ fn keygen(invocation: &mut Invocation<'_>) -> Exit {
     let (path, (identity, public)) = (file_argument(invocation)?, backup::encryption::generate());
     // Replacing a key would make its backups unreadable.
     let file = platform::files::with_mode(FILE_MODE).write(true).create_new(true).open(&path);
-    let written = file.and_then(|mut file| file.write_all(identity.as_bytes()).and_then(|()| file.sync_all()));
+    let written =
+        file.and_then(|mut file| file.write_all(identity.as_bytes()).and_then(|()| platform::files::sync_all(&file)));
     written.map_err(|error| format!("Error writing the key: {}", opening(&path, &error)))?;
     invocation.io.say(public);
     Ok(0)

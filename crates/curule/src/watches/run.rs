@@ -94,11 +94,11 @@ fn start(
     index: u64,
     environment: &Environment,
 ) -> Result<Child, (&'static str, String)> {
-    let command = child::command_with(|program| platform::programs::command(program), words, shell, environment);
-    let mut command = command.map_err(|error| ("Failed to setup watch", error))?;
+    let mut command = child::command(words, shell, environment).map_err(|error| ("Failed to setup watch", error))?;
     command.env("CONSUL_INDEX", index.to_string());
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    command.spawn().map_err(|error| ("Failed to run watch handler", child::start_refusal(words, &error)))
+    platform::programs::spawn(&mut command)
+        .map_err(|error| ("Failed to run watch handler", child::start_refusal(words, &error)))
 }
 
 async fn execute(words: &[String], shell: bool, update: &WatchUpdate, environment: &Arc<Environment>) {

@@ -49,7 +49,7 @@ fn write_node_id(source: &Path, staging: &Path, id: &str) -> Result<(), StoreErr
         }
         let mut file = private().write(true).create_new(true).open(&path)?;
         file.write_all(id.as_bytes())?;
-        file.sync_all()?;
+        platform::files::sync_all(&file)?;
         set_owner(&path, &fs::metadata(source)?)
     };
     write().map_err(|error| broken(&path, "cannot write", &error))?;

@@ -46,7 +46,7 @@ fn write_files(dir: &Path, meta: SnapshotMeta, state: &[u8]) -> io::Result<()> {
     for (name, content) in [("state.bin", state), ("meta.json", meta.to_string().as_bytes())] {
         let mut file = private().write(true).create_new(true).open(dir.join(name))?;
         file.write_all(content)?;
-        file.sync_all()?;
+        platform::files::sync_all(&file)?;
     }
     Ok(())
 }

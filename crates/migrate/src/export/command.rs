@@ -79,7 +79,7 @@ fn export_archive(invocation: &mut Invocation<'_>, release: Release, source: &Pa
     let Some(target) = target else { return Ok(0) };
     let file = platform::files::private().write(true).create_new(true).open(target);
     let mut file = file.map_err(|error| failed("create", target, &error))?;
-    if let Err(error) = exported.write_archive(&mut file).and_then(|()| file.sync_all()) {
+    if let Err(error) = exported.write_archive(&mut file).and_then(|()| platform::files::sync_all(&file)) {
         // The first error is the one to report.
         let _ = fs::remove_file(target);
         return Err(failed("write", target, &error).into());

@@ -3,8 +3,7 @@
 //! Permissions are given as Unix modes. On Windows, a mode without rights for others becomes an access list that names
 //! only this process's account. Any other mode inherits the directory's list.
 //!
-//! Not here: locks, renames and the sync of an open file. The standard library has them for all systems, and uses
-//! `F_FULLFSYNC` on macOS.
+//! Not here: locks and renames. The standard library has them for all systems.
 
 #[cfg_attr(unix, path = "unix.rs")]
 #[cfg_attr(windows, path = "windows.rs")]
@@ -110,6 +109,16 @@ pub fn create_own_dirs(path: &Path) -> io::Result<()> {
 /// Syncs a file or a directory by its name.
 pub fn sync(path: &Path) -> io::Result<()> {
     Syncable::open(path)?.sync()
+}
+
+/// Like [`File::sync_all`], which uses `F_FULLFSYNC` on macOS. It also works on the network shares that lack that call.
+pub fn sync_all(file: &File) -> io::Result<()> {
+    file.sync_all().or_else(|error| system::sync_after(error, file))
+}
+
+/// The same for [`File::sync_data`].
+pub fn sync_data(file: &File) -> io::Result<()> {
+    file.sync_data().or_else(|error| system::sync_after(error, file))
 }
 
 /// Tells a file from all others on this machine, whatever its name is.

@@ -32,8 +32,14 @@ impl Syncable {
     }
 
     pub fn sync(self) -> io::Result<()> {
-        self.0.sync_all()
+        super::sync_all(&self.0)
     }
+}
+
+/// Syncs in another way if the first one is not supported. Any other error stands: a second sync could hide lost data.
+pub(super) fn sync_after(error: io::Error, file: &File) -> io::Result<()> {
+    let lacks_full_sync = cfg!(target_os = "macos") && error.raw_os_error() == Some(Errno::ENOTSUP as i32);
+    if lacks_full_sync { Ok(nix::unistd::fsync(file)?) } else { Err(error) }
 }
 
 pub fn identity(file: &File) -> io::Result<Identity> {

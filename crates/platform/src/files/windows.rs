@@ -71,6 +71,10 @@ impl Syncable {
     }
 }
 
+pub(super) fn sync_after(error: io::Error, _: &File) -> io::Result<()> {
+    Err(error)
+}
+
 /// Reads and writes at an offset. Windows moves the file's position, so it is put back: do not share the file between
 /// threads.
 pub trait FileExt {

@@ -16,7 +16,7 @@ pub use self::init::supervise_as_init;
 pub use self::launcher::{command, open_files_limit, prepare_process, raise_open_files, run_as_launcher};
 pub use self::system::{
     BINDING_BINARY, Child, Group, Output, SCRIPT_SUFFIX, become_bound, browser, exec_with_secret_file, exit_code,
-    forward, pass_to_shell, run_main, shell, shell_quoted,
+    forward, pass_to_shell, run_main, shell, shell_quoted, spawn,
 };
 #[cfg(windows)]
 pub use self::system::{

@@ -7,6 +7,7 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::Path;
 use std::process::{ExitStatus, Stdio};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use nix::sys::signal::{Signal as Raw, kill, killpg};
 use nix::unistd::{Pid, getppid};
@@ -50,6 +51,18 @@ pub fn browser() -> std::process::Command {
     std::process::Command::new(if cfg!(target_os = "macos") { "open" } else { "xdg-open" })
 }
 
+/// Starts a program. On macOS, no other program is started meanwhile.
+pub fn spawn(command: &mut Command) -> io::Result<tokio::process::Child> {
+    let _turn = take_turn();
+    command.spawn()
+}
+
+/// macOS sets close-on-exec on a new pipe in a second call. A program that started in between would keep the pipe open.
+fn take_turn() -> Option<MutexGuard<'static, ()>> {
+    static STARTING: Mutex<()> = Mutex::new(());
+    cfg!(target_os = "macos").then(|| STARTING.lock().unwrap_or_else(PoisonError::into_inner))
+}
+
 /// A running program.
 #[derive(Debug)]
 pub struct Child(tokio::process::Child);
@@ -59,6 +72,7 @@ impl Child {
     ///
     /// The command is consumed because it holds the write ends of the pipe: until it is dropped, the output never ends.
     pub fn with_output(mut command: Command) -> io::Result<(Child, Output)> {
+        let _turn = take_turn();
         let (reader, writer) = io::pipe()?;
         let output = Output::from_owned_fd(reader.into())?;
         let child = command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer).process_group(0).spawn()?;
@@ -68,12 +82,12 @@ impl Child {
     /// Starts a program that shares our terminal. On Windows, it ends with this process; on Linux, that takes
     /// [`become_bound`].
     pub fn dependent(mut command: Command) -> io::Result<Child> {
-        command.spawn().map(Child)
+        spawn(&mut command).map(Child)
     }
 
     /// Like `dependent`, but in a [`Group`] of its own, which Ctrl-C does not reach. On Windows it does.
     pub fn shielded(mut command: Command) -> io::Result<Child> {
-        command.process_group(0).spawn().map(Child)
+        spawn(command.process_group(0)).map(Child)
     }
 
     /// `None` once it was waited for.

@@ -7,7 +7,7 @@ use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io;
 use std::os::windows::io::OwnedHandle;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 
 use process_wrap::tokio::{ChildWrapper, CommandWrap, JobObject, JobObjectChild, JobObjectHandle, KillOnDrop};
@@ -18,6 +18,7 @@ use crate::signals::Signal;
 
 pub const SCRIPT_SUFFIX: &str = ".cmd";
 pub const BINDING_BINARY: Option<&str> = None;
+const DEFAULT_EXTENSIONS: &str = ".COM;.EXE;.BAT;.CMD";
 /// Windows has no such limit. The shares of listeners and checks are taken from this number instead.
 const OPEN_FILES: u64 = 65536;
 /// The main thread has only 1 MiB.
@@ -54,7 +55,31 @@ pub fn supervise_as_init() -> Option<io::Result<u8>> {
 
 #[must_use]
 pub fn command(program: impl AsRef<OsStr>) -> Command {
-    Command::new(program)
+    let program = program.as_ref();
+    let directories = std::env::var_os("PATH").unwrap_or_default();
+    let extensions = std::env::var("PATHEXT").unwrap_or_else(|_| DEFAULT_EXTENSIONS.to_owned());
+
+    find(program, &directories, &extensions).map_or_else(|| Command::new(program), Command::new)
+}
+
+/// Compat: Go tries each extension in each directory. Rust would try only `.exe`, and miss `npm.cmd`.
+fn find(program: &OsStr, directories: &OsStr, extensions: &str) -> Option<PathBuf> {
+    let program = Path::new(program);
+    let places: Vec<PathBuf> = if program.file_name() == Some(program.as_os_str()) {
+        std::env::split_paths(directories).filter(|dir| dir.is_absolute()).map(|dir| dir.join(program)).collect()
+    } else {
+        vec![program.to_owned()]
+    };
+
+    let own = program.extension().map(|_| "");
+    let suffixes: Vec<&str> = own.into_iter().chain(extensions.split(';').filter(|it| it.starts_with('.'))).collect();
+    let with = |place: &Path, suffix: &str| PathBuf::from(OsString::from_iter([place.as_os_str(), suffix.as_ref()]));
+
+    places.iter().flat_map(|place| suffixes.iter().map(move |suffix| with(place, suffix))).find(|path| path.is_file())
+}
+
+pub fn spawn(command: &mut Command) -> io::Result<tokio::process::Child> {
+    command.spawn()
 }
 
 #[must_use]
@@ -166,4 +191,24 @@ pub fn exec_with_secret_file(_: &[u8], _: impl FnOnce(&str) -> std::process::Com
 
 pub(super) fn signal_that_ended(_: ExitStatus) -> Option<String> {
     None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{DEFAULT_EXTENSIONS, command, find};
+
+    #[tokio::test]
+    async fn a_program_is_found_without_its_extension() {
+        let dir = tempfile::tempdir().unwrap();
+        // npm also installs a script for Unix shells under the bare name.
+        for name in ["npm", "npm.cmd"] {
+            std::fs::write(dir.path().join(name), "@exit 3").unwrap();
+        }
+
+        let found = |name: &str| find(name.as_ref(), dir.path().as_os_str(), DEFAULT_EXTENSIONS);
+        assert_eq!(found("npm"), Some(dir.path().join("npm.CMD")));
+        assert_eq!(found("npm.cmd"), Some(dir.path().join("npm.cmd")));
+        assert_eq!(found("yarn"), None);
+        assert_eq!(command(dir.path().join("npm")).status().await.unwrap().code(), Some(3));
+    }
 }

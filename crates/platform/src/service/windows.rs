@@ -6,6 +6,7 @@
 use std::ffi::OsStr;
 use std::io;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use windows_service::service::{
@@ -33,6 +34,12 @@ pub const QUERY: Option<Query> = Some(query);
 static AGENT: OnceLock<fn() -> u8> = OnceLock::new();
 static HANDLE: OnceLock<ServiceStatusHandle> = OnceLock::new();
 static EXIT_CODE: OnceLock<u8> = OnceLock::new();
+static WAS_TOLD_TO_STOP: AtomicBool = AtomicBool::new(false);
+
+/// Whether the manager has started this process.
+pub(crate) fn is_service() -> bool {
+    HANDLE.get().is_some()
+}
 
 pub fn run(agent: fn() -> u8) -> u8 {
     AGENT.get_or_init(|| agent);
@@ -50,6 +57,11 @@ extern "system" fn serve(_: u32, _: *mut *mut u16) {
     HANDLE.get_or_init(|| handle);
     report(ServiceState::Running, 0);
     let code = *EXIT_CODE.get_or_init(|| AGENT.get().map_or(1, |agent| crate::programs::run_main(*agent)));
+
+    // The manager runs the recovery actions only for a process that ends without this report.
+    if code != 0 && !WAS_TOLD_TO_STOP.load(Ordering::Relaxed) {
+        std::process::exit(code.into());
+    }
     report(ServiceState::Stopped, code);
 }
 
@@ -63,6 +75,7 @@ fn control(request: ServiceControl) -> ServiceControlHandlerResult {
         _ => return ServiceControlHandlerResult::NotImplemented,
     };
     if signal != Signal::Hangup {
+        WAS_TOLD_TO_STOP.store(true, Ordering::Relaxed);
         report(ServiceState::StopPending, 0);
     }
     raise(signal);

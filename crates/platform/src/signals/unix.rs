@@ -105,12 +105,12 @@ fn ignored() -> u64 {
     mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0)
 }
 
-/// The ignored signals as a bit mask. Asking macOS needs unsafe code. Rust programs ignore SIGPIPE, and `nohup` leaves
-/// no output on a terminal.
+/// The ignored signals as a bit mask. Rust programs ignore SIGPIPE.
 #[cfg(target_os = "macos")]
 fn ignored() -> u64 {
-    use std::io::IsTerminal as _;
     let bit = |signal: Raw| 1 << (signal as i32 - 1);
-    let has_terminal = io::stdout().is_terminal() || io::stderr().is_terminal();
-    bit(Raw::SIGPIPE) | if has_terminal { 0 } else { bit(Raw::SIGHUP) }
+    // Asking macOS needs unsafe code. But a shell inherits an ignored signal, and then survives it.
+    let probe = std::process::Command::new("/bin/sh").args(["-c", "kill -HUP $$"]).status();
+
+    bit(Raw::SIGPIPE) | if probe.is_ok_and(|status| status.success()) { bit(Raw::SIGHUP) } else { 0 }
 }

@@ -3,10 +3,13 @@
 use std::io;
 use std::sync::LazyLock;
 
-use tokio::signal::windows::{CtrlBreak, CtrlC, CtrlClose, ctrl_break, ctrl_c, ctrl_close};
+use tokio::signal::windows::{
+    CtrlBreak, CtrlC, CtrlClose, CtrlShutdown, ctrl_break, ctrl_c, ctrl_close, ctrl_shutdown,
+};
 use tokio::sync::{Mutex, mpsc};
 
 use super::Signal;
+use crate::service::system::is_service;
 
 /// A full queue already has signals with the same effect.
 const WAITING_MAX: usize = 16;
@@ -21,11 +24,13 @@ pub(crate) fn raise(signal: Signal) {
     let _ = REQUESTS.0.try_send(signal);
 }
 
-pub struct Signals(CtrlC, CtrlBreak, CtrlClose);
+pub struct Signals(CtrlC, CtrlBreak, CtrlClose, Option<CtrlShutdown>);
 
 impl Signals {
     pub fn listen() -> io::Result<Self> {
-        Ok(Signals(ctrl_c()?, ctrl_break()?, ctrl_close()?))
+        // A service hears of a shutdown from its manager. A second signal would cut its leaving short.
+        let shutdown = (!is_service()).then(ctrl_shutdown).transpose()?;
+        Ok(Signals(ctrl_c()?, ctrl_break()?, ctrl_close()?, shutdown))
     }
 
     pub async fn next(&mut self) -> Signal {
@@ -33,6 +38,7 @@ impl Signals {
             _ = self.0.recv() => Signal::Interrupt,
             _ = self.1.recv() => Signal::Interrupt,
             _ = self.2.recv() => Signal::Terminate,
+            Some(()) = async { self.3.as_mut()?.recv().await } => Signal::Terminate,
             Some(signal) = async { REQUESTS.1.lock().await.recv().await } => signal,
         }
     }

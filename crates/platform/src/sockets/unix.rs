@@ -1,12 +1,12 @@
 //! Sockets on Linux and macOS.
 
 use std::io::{self, IoSlice, IoSliceMut};
-use std::net::{Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6, UdpSocket};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6, UdpSocket};
 use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use nix::libc::{in_pktinfo, in6_pktinfo};
+use nix::libc::{in_addr, in_pktinfo, in6_pktinfo};
 use nix::sys::socket::{
     ControlMessage, ControlMessageOwned, MsgFlags, SockaddrStorage, recvmsg, sendmsg, setsockopt, sockopt,
 };
@@ -37,6 +37,12 @@ pub async fn connect_unix(path: &Path) -> io::Result<UnixStream> {
 pub fn connect_unix_datagram(path: &Path) -> io::Result<UnixDatagram> {
     let socket = UnixDatagram::unbound()?;
     socket.connect(path).map(|()| socket)
+}
+
+/// The address to connect to. An unspecified one means this machine, which Windows does not understand.
+#[must_use]
+pub fn dialable(address: SocketAddr) -> SocketAddr {
+    address
 }
 
 /// Lets a listener bind a port that still has the closed connections of an earlier process.
@@ -100,15 +106,19 @@ pub fn receive(
             Some(PacketInfo::V4(in_pktinfo { ipi_ifindex: 0, ipi_spec_dst, ..info }))
         }
         ControlMessageOwned::Ipv6PacketInfo(info) => {
-            let is_link_local = Ipv6Addr::from(info.ipi6_addr.s6_addr).is_unicast_link_local();
-            Some(PacketInfo::V6(in6_pktinfo {
-                ipi6_ifindex: if is_link_local { info.ipi6_ifindex } else { 0 },
-                ..info
-            }))
+            let address = Ipv6Addr::from(info.ipi6_addr.s6_addr);
+            let ipi6_ifindex = if address.is_unicast_link_local() { info.ipi6_ifindex } else { 0 };
+            Some(address.to_ipv4_mapped().map_or(PacketInfo::V6(in6_pktinfo { ipi6_ifindex, ..info }), of_mapped))
         }
         _ => None,
     });
     Ok((received.bytes, sender, destination.map(Destination)))
+}
+
+/// For an IPv4 client of an IPv6 socket, macOS ignores the option of IPv6. Linux takes both.
+fn of_mapped(address: Ipv4Addr) -> PacketInfo {
+    let address = in_addr { s_addr: address.to_bits().to_be() };
+    PacketInfo::V4(in_pktinfo { ipi_ifindex: 0, ipi_spec_dst: address, ipi_addr: address })
 }
 
 /// Sends a packet whose source is the destination of an earlier one.

@@ -4,7 +4,7 @@
 //! that callers compile unchanged.
 
 use std::io;
-use std::net::{SocketAddr, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -32,6 +32,12 @@ pub async fn connect_unix(_: &Path) -> io::Result<UnixStream> {
 
 pub fn connect_unix_datagram(_: &Path) -> io::Result<UnixDatagram> {
     Err(Feature::UnixSockets.refusal())
+}
+
+/// Compat: Go takes the loopback of IPv4 for `[::]` too.
+#[must_use]
+pub fn dialable(address: SocketAddr) -> SocketAddr {
+    if address.ip().to_canonical().is_unspecified() { (Ipv4Addr::LOCALHOST, address.port()).into() } else { address }
 }
 
 /// Windows allows that anyway. Its `SO_REUSEADDR` would let two agents listen on one port.
