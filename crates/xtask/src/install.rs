@@ -48,9 +48,9 @@ pub(crate) fn programs_for_tests() {
     }
 }
 
-fn from_conda_forge(program: &str, package: &str, dir: &str) -> Result<()> {
+pub(crate) fn from_conda_forge(program: &str, package: &str, dir: &str) -> Result<()> {
     let dir = std::path::absolute(dir)?;
-    if succeeds(Command::new(dir.join("bin").join(program)).arg("version")) {
+    if dir.join("bin").join(program).exists() {
         return Ok(());
     }
     eprintln!("==> installing {package} into {}", dir.display());

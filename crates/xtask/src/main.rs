@@ -14,6 +14,7 @@ mod platforms;
 mod proof;
 mod properties;
 mod python;
+mod release;
 mod rust_tests;
 mod sim;
 mod step;
@@ -35,11 +36,12 @@ const USAGE: &str = "Usage: cargo xtask <command>
   test                      the Rust tests that this machine can run, and discovery with python-consul and grpcio
   tools                     installs the programs that more of those tests need; as root, also Debian packages
   ci                        all other checks: lint, python, twin, storm, moving, ui, manual, and the installation from git
-  lint                      format, Clippy, types and lints of Python, and the dependencies
+  lint                      format, Clippy, types and lints of Python, the workflows, and the dependencies
   fix                       formats, and applies what clippy can fix by itself
   package [binary]          builds a tarball, a Debian package and a container image into target/packages
   package --for <system> [binary]
                             the archive for linux_arm64 (with its package), windows_amd64, darwin_arm64 or darwin_amd64
+  release [binary]          builds the packages, tests their binary and its upgrade, and writes them to target/publish
   platforms [system]        checks arm under QEMU and windows under Wine, and links for macos; takes long
   manual [page]             the commands of the manual, which also test the packages
   moving [test]             moves from real Consul and back; set CONSUL_ORACLE or CONSUL_1_7
@@ -83,6 +85,8 @@ fn main() -> ExitCode {
         ["platforms"] => platforms::check(None),
         ["platforms", system] => platforms::check(Some(system)),
         ["package", binary] => package::package(Some(binary)),
+        ["release"] => release::release(None),
+        ["release", binary] => release::release(Some(binary)),
         ["upgrade", commit] => upgrade::from_commit(commit),
         ["fix"] => fix(),
         ["fuzz", ref rest @ ..] => fuzz::run(rest),

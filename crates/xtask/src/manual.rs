@@ -16,6 +16,7 @@ use crate::step::{Steps, output, run};
 use crate::tally::Tally;
 
 const PAGE_SECONDS_MAX: &str = "600";
+const PROGRAMS: &str = "target/debug";
 const PACKAGES: &str = "target/debug/packages";
 const DEBIAN_ROOT: &str = "target/debian-root";
 pub(crate) const NAMESPACES: [&str; 6] = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
@@ -61,10 +62,17 @@ pub(crate) fn check(filter: &str, steps: &mut Steps, tally: &mut Tally) -> Resul
             build_packages()?;
             has_packages = true;
         }
-        page.run().with_context(|| format!("the commands of {name} failed"))?;
+        page.run(Path::new(PROGRAMS)).with_context(|| format!("the commands of {name} failed"))?;
         tally.pass(&name);
     }
     Ok(())
+}
+
+/// Runs one page with the `curule` in this directory. It is never skipped.
+pub(crate) fn run_page(path: &Path, programs: &Path) -> Result<()> {
+    let page = Page::parse(&fs::read_to_string(path)?);
+    page.prepare()?;
+    page.run(programs).with_context(|| format!("the commands of {} failed", path.display()))
 }
 
 /// Lints the shell scripts of the packages and of these tests.
@@ -104,16 +112,17 @@ impl Page {
             debian_packages(&package::TOOLS, "the packages are built with it")?;
             create_debian_root()?;
         }
-        Page { place: self.place, needs: Vec::new(), script: String::new() }.run().context("no place to run it")
+        let empty = Page { place: self.place, needs: Vec::new(), script: String::new() };
+        empty.run(Path::new(PROGRAMS)).context("no place to run it")
     }
 
-    fn run(&self) -> Result<()> {
+    fn run(&self, programs: &Path) -> Result<()> {
         let dir = tempfile::tempdir().context("no temporary directory")?;
         let script = format!(". \"$REPOSITORY/tests/manual/functions.sh\"\nset -x\n{}", self.script);
         fs::write(dir.path().join("page.sh"), script)?;
         let log_path = dir.path().join("page.log");
         let log = File::options().create(true).append(true).open(&log_path)?;
-        let path = format!("{}:{}:/usr/sbin", absolute("target/debug")?.display(), std::env::var("PATH")?);
+        let path = format!("{}:{}:/usr/sbin", absolute(programs)?.display(), std::env::var("PATH")?);
         let mut command = Command::new("timeout");
         command.args(["--kill-after=10", PAGE_SECONDS_MAX]).current_dir(&dir);
         command.env("PATH", path).env("REPOSITORY", std::env::current_dir()?).env("PACKAGES", absolute(PACKAGES)?);

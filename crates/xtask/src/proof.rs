@@ -73,14 +73,29 @@ pub(crate) fn lint_only() -> Result<()> {
 }
 
 const CLIPPY: &str = "clippy --workspace --all-targets --quiet -- -D warnings";
-const QUICK_LINT_STEPS: usize = 3;
+const QUICK_LINT_STEPS: usize = 4;
 
 fn quick_lints(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
     steps.run(&mut cargo("fmt --all --check"))?;
     steps.announce("types and lints of the Python programs");
     python::lint()?;
+    steps.announce("the workflows");
+    lint_workflows(tally)?;
     steps.announce("cargo deny");
     deny::check(tally)
+}
+
+fn lint_workflows(tally: &mut Tally) -> Result<()> {
+    let name = "lints of the workflows";
+    match install::from_conda_forge("actionlint", "actionlint=1.7", "target/actionlint") {
+        Ok(()) => {
+            let script = "target/actionlint/bin/actionlint .github/workflows/*.yml";
+            run(Command::new("sh").args(["-c", script]))?;
+            tally.pass(name);
+        }
+        Err(error) => tally.skip(name, &format!("{error:#}")),
+    }
+    Ok(())
 }
 
 fn build(steps: &mut Steps, _: &mut Tally) -> Result<()> {

@@ -10,20 +10,30 @@ use crate::python::python_consul;
 use crate::step::{Steps, cargo, output, run};
 
 const DIR: &str = "target/upgrade";
+pub(crate) const STEPS: usize = 2;
 
 pub(crate) fn from_commit(commit: &str) -> Result<()> {
-    let resolve = ["rev-parse", "--verify", "--end-of-options", &format!("{commit}^{{commit}}")];
-    let commit = output(Command::new("git").args(resolve)).context("this repository has no such commit")?;
-    let python = python_consul()?;
+    let commit = resolve(commit)?;
+    let mut steps = Steps::new(1 + STEPS);
 
-    let mut steps = Steps::new(3);
-    steps.announce(&format!("the binary of {commit}"));
-    let old = build(&commit)?;
     steps.run(&mut cargo("build --workspace --quiet"))?;
-    let new = std::env::current_exe()?.with_file_name("curule");
-    steps.run(Command::new(python).args(["-B", "tests/upgrades/rolling.py"]).arg(old).arg(new))?;
+    to_binary(&commit, &std::env::current_exe()?.with_file_name("curule"), &mut steps)?;
     steps.done();
     Ok(())
+}
+
+pub(crate) fn to_binary(from: &str, new: &Path, steps: &mut Steps) -> Result<()> {
+    let commit = resolve(from)?;
+    let python = python_consul()?;
+
+    steps.announce(&format!("the binary of {from}"));
+    let old = build(&commit)?;
+    steps.run(Command::new(python).args(["-B", "tests/upgrades/rolling.py"]).arg(old).arg(new))
+}
+
+fn resolve(commit: &str) -> Result<String> {
+    let resolve = ["rev-parse", "--verify", "--end-of-options", &format!("{commit}^{{commit}}")];
+    output(Command::new("git").args(resolve)).context("this repository has no such commit")
 }
 
 /// Builds a commit, unless an earlier run has. All commits share their compiled dependencies.

@@ -19,7 +19,7 @@ use self::tree::{FILE, PROGRAM, Tree};
 use crate::install::debian_packages;
 use crate::step::{Steps, cargo, output, run};
 
-const VERSION: &str = env!("CARGO_PKG_VERSION");
+pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The Debian packages that building needs.
 pub(crate) const TOOLS: [&str; 9] =
     ["dpkg-dev", "busybox", "tini", "curl", "ca-certificates", "jq", "openssl", "dumb-init", "tzdata"];
@@ -28,15 +28,21 @@ pub(crate) const TOOLS: [&str; 9] =
 pub(crate) fn package(binary: Option<&str>) -> Result<()> {
     debian_packages(&TOOLS, "the packages are built with it")?;
     let mut steps = Steps::new(1 + usize::from(binary.is_none()));
-    if binary.is_none() {
-        steps.run(&mut cargo("build --locked --profile dist -p curule --target-dir target"))?;
-    }
+    let binary = given_or_built(binary, &mut steps)?;
     steps.announce("tarball, Debian package and container image");
-    for path in build(Path::new(binary.unwrap_or("target/dist/curule")), Path::new("target/packages"))? {
+    for path in build(&binary, Path::new("target/packages"))? {
         println!("{}", path.display());
     }
     steps.done();
     Ok(())
+}
+
+/// Building takes one step.
+pub(crate) fn given_or_built(binary: Option<&str>, steps: &mut Steps) -> Result<PathBuf> {
+    if binary.is_none() {
+        steps.run(&mut cargo("build --locked --profile dist -p curule --target-dir target"))?;
+    }
+    Ok(binary.unwrap_or("target/dist/curule").into())
 }
 
 /// Writes the three packages into `dir`, and returns their paths.
