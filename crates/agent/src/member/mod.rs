@@ -162,3 +162,35 @@ async fn ask(servers: &[SocketAddr], tls: &Members, source: IpAddr, request: &En
     }
     Err(errors.join("; "))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use state::member::self_signed;
+
+    use super::{Applicant, Arc, Files, Grant, Host, Members, Membership, Secret, Stored};
+
+    #[tokio::test]
+    async fn a_replaced_default_token_still_counts_as_granted() {
+        let key = cluster::features::member::new_key().await.unwrap();
+        let chain = self_signed(ca::PrivateKey::from_pem(key.pem()).unwrap()).unwrap().certificate().pem();
+        let stored = |token: &str| {
+            let grant = Grant { chain: chain.clone(), default_token: Secret::new(token), ..Grant::default() };
+            Stored { grant, seeds: Vec::new() }
+        };
+        let host = Host {
+            files: Files::of("unused".as_ref()),
+            applicant: Applicant::default(),
+            source: Ipv4Addr::LOCALHOST.into(),
+            retry_join: Vec::new(),
+            invitation: None,
+        };
+
+        let membership = Membership::new(host, key, stored("old"), Members::default()).unwrap();
+        for token in ["new", "new"] {
+            membership.replace_stored(Arc::new(stored(token)));
+        }
+        assert_eq!(["old", "new", "own"].map(|token| membership.has_granted(&Secret::new(token))), [true, true, false]);
+    }
+}
