@@ -95,6 +95,22 @@ impl Replica {
         self.await_repair(store, configuration, Loss::Proven(cause), now)
     }
 
+    /// Reports that this server is a copy of the current one at this address. It lacks what that one acknowledges and
+    /// promises from now on, so it has lost data. A leader repairs it if it ever takes the original's place.
+    pub fn meet_original(&mut self, address: &str, now: Moment) -> Result<(), Error> {
+        let is_waiting_for_leader = self.leader().is_none() && self.repair.is_none() && self.outage.is_none();
+        if !is_waiting_for_leader || self.configuration().is_sole_voter(self.me) {
+            return Ok(());
+        }
+
+        let cause = format!(
+            "this data directory is a copy: the server at {address} has the same node ID. Stop this one, or give it \
+             another node_name and an empty data directory"
+        );
+        self.news.leadership_changed = true;
+        self.lose_data(cause, now)
+    }
+
     /// Drops the state and stops raft. Fails if no other server could have the data.
     pub(crate) fn await_repair(
         &mut self,

@@ -323,6 +323,10 @@ pub(crate) enum Request {
     Runs {
         number: u64,
     },
+    /// A current server with this one's node ID runs at this address.
+    OriginalRuns {
+        address: String,
+    },
     /// The result of sending a snapshot.
     SnapshotSent {
         number: u64,
@@ -515,6 +519,7 @@ impl Server {
         let turning =
             replica_thread::ReplicaLoop::new(replica, Arc::clone(&shared), activity.clone(), reception.clone());
         handle.spawn(watchdog::watch(Arc::downgrade(&shared), activity, links));
+        handle.spawn(transport::look_for_original(Arc::downgrade(&shared), inbox.clone()));
         let thread = std::thread::Builder::new()
             .name("replica".to_owned())
             .spawn(move || turning.run(&received))
@@ -648,7 +653,8 @@ impl Server {
     {
         let shared = Arc::clone(&self.shared);
         let standing = move || BootstrapStatus::of(&shared.position.borrow().configuration);
-        let receiving = self.shared.raft_runtime.handle().spawn(self.reception.clone().receive(stream, standing));
+        let own = transport::Introduction::of(&self.shared);
+        let receiving = self.shared.raft_runtime.handle().spawn(self.reception.clone().receive(stream, standing, own));
         AbortOnDropHandle::new(receiving).await.map_err(|error| Error::Connection(error.to_string()))?
     }
 

@@ -183,6 +183,11 @@ impl ReplicaLoop {
                     replica.peer_runs(number);
                 }
             }
+            Request::OriginalRuns { address } => {
+                if let Some(Err(error)) = self.replica.as_mut().map(|replica| replica.meet_original(&address, at)) {
+                    self.fence(error);
+                }
+            }
             Request::SnapshotSent { number, arrived } => {
                 if let Some(replica) = &mut self.replica {
                     replica.snapshot_sent(number, arrived);

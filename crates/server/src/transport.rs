@@ -11,6 +11,7 @@
 mod addresses;
 mod line;
 mod links;
+mod original;
 mod pulse;
 mod snapshot;
 
@@ -34,6 +35,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 pub(crate) use self::addresses::PeerAddresses;
 pub(crate) use self::links::Links;
+pub(crate) use self::original::{Introduction, look_for_original};
 use crate::standing::Heartbeat;
 use crate::{Config, Error, Inbox, Request};
 
@@ -296,6 +298,7 @@ impl RaftReceiver {
         self,
         mut stream: S,
         standing: impl Fn() -> BootstrapStatus,
+        own: Introduction,
     ) -> Result<Option<FromConsul<S>>, Error>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -320,7 +323,7 @@ impl RaftReceiver {
             return Err(Error::Connection(format!("{} speaks version {}", greeting.id, greeting.version)));
         }
         if matches!(greeting.purpose, Purpose::Ask | Purpose::Promise | Purpose::Release) {
-            return self.answer(stream, &greeting, standing).await.map(|()| None);
+            return self.answer(stream, &greeting, standing, &own).await.map(|()| None);
         }
         if greeting.purpose == Purpose::Snapshot {
             if !greeting.is_of(standing().cluster) {
@@ -391,6 +394,7 @@ impl RaftReceiver {
         mut stream: S,
         greeting: &Handshake,
         standing: impl Fn() -> BootstrapStatus,
+        own: &Introduction,
     ) -> Result<(), Error>
     where
         S: AsyncWrite + Unpin,
@@ -405,8 +409,9 @@ impl RaftReceiver {
             let _ = tokio::time::timeout(2 * CONNECT_WAIT, done).await;
         }
         let mut out = Vec::new();
-        let told = wire::msgpack::to_vec(&standing()).map_err(|error| Error::Connection(error.to_string()))?;
-        frame(&mut out, &told);
+        for told in [wire::msgpack::to_vec(&standing()), wire::msgpack::to_vec(own)] {
+            frame(&mut out, &told.map_err(|error| Error::Connection(error.to_string()))?);
+        }
         let sent = async {
             stream.write_all(&out).await?;
             stream.flush().await

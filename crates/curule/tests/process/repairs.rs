@@ -80,7 +80,7 @@ fn damage(segment: &Path) {
     open_to_write(segment).write_all_at(b"rot", 100).expect("the file is ours");
 }
 
-fn copy(from: &Path, to: &Path) {
+pub(crate) fn copy(from: &Path, to: &Path) {
     assert!(Command::new("cp").arg("-a").args([from, to]).status().is_ok_and(|status| status.success()));
 }
 

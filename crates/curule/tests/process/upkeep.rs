@@ -126,6 +126,29 @@ fn servers_are_installed_again_one_after_the_other() {
 }
 
 #[test]
+fn a_copy_of_a_running_server_has_no_vote_until_it_replaces_that_one() {
+    in_own_network("upkeep::a_copy_of_a_running_server_has_no_vote_until_it_replaces_that_one", |net| {
+        let mut servers = three(net);
+        let Server { node, home: original_home, process } = servers.remove(2);
+        process.crash();
+        let copy_node = net.node(4);
+        let copy_home = home(&copy_node, "s2", &[&servers[0].node]);
+        crate::repairs::copy(&original_home.data_dir().join("."), &copy_home.data_dir());
+
+        let original = original_home.start_alone();
+        wait_until("a write succeeds", || writes(&servers[0].process, "later"));
+        wait_until("the original has it", || has(&original, "later"));
+        let copy = copy_home.start_alone();
+        let cause = format!("is a copy: the server at {}:8300", node.address());
+        wait_until("the copy knows what it is", || copy_home.log().contains(&cause));
+
+        original.crash();
+        wait_until("the copy is repaired", || copy_home.log().contains("repaired from its peers"));
+        wait_until("it has the write", || has(&copy, "later"));
+    });
+}
+
+#[test]
 fn every_view_shows_the_new_addresses() {
     in_own_network("upkeep::every_view_shows_the_new_addresses", |net| {
         let servers = three(net);

@@ -1,0 +1,100 @@
+//! Lets a server find out that it runs on a copy of another one's data directory.
+//!
+//! Both would have a vote under one node ID, so two leaders could be elected. A copy cannot be told from a server that
+//! has moved, unless the original still answers at the address in Raft's configuration.
+//!
+//! Invariants: only a server without a leader gives way, and only to one that has a leader and has caught up with it.
+
+use std::io;
+use std::sync::Weak;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::{CONNECT_WAIT, GREETING_MAX, Handshake, Purpose, VERSION, connect, read_frame, within};
+use crate::{Inbox, Request, Shared};
+
+const INTERVAL: Duration = Duration::from_millis(500);
+
+/// It follows the bootstrap status in the answer to [`Purpose::Ask`]. Older releases send none.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct Introduction {
+    #[serde(rename = "ID")]
+    id: String,
+    cluster: u64,
+    address: String,
+    is_current: bool,
+}
+
+impl Introduction {
+    pub(crate) fn of(shared: &Shared) -> Self {
+        let position = shared.position.borrow();
+        Introduction {
+            id: shared.config.node_id.clone(),
+            cluster: position.configuration.cluster,
+            address: shared.config.address.clone(),
+            is_current: position.leader.is_some() && shared.has_caught_up.load(Ordering::Acquire),
+        }
+    }
+
+    /// The old address may lead to this very process, or to another server by now.
+    fn is_original_of(&self, own: &Introduction) -> bool {
+        self.is_current && self.id == own.id && self.cluster == own.cluster && self.address != own.address
+    }
+}
+
+/// Runs until the server is dropped. It asks only while this server has no leader, and is listed at another address.
+pub(crate) async fn look_for_original(shared: Weak<Shared>, inbox: Inbox) {
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let Some(shared) = shared.upgrade() else { return };
+        let Some(address) = other_address(&shared) else { continue };
+
+        let own = Introduction::of(&shared);
+        let dialer = shared.config.dialer.clone();
+        drop(shared);
+
+        if within(CONNECT_WAIT, ask(&address, &dialer)).await.is_ok_and(|other| other.is_original_of(&own)) {
+            inbox.offer(Request::OriginalRuns { address });
+        }
+    }
+}
+
+fn other_address(shared: &Shared) -> Option<String> {
+    let position = shared.position.borrow();
+    let listed = position.configuration.peer(&shared.config.node_id)?;
+
+    (position.leader.is_none() && listed.address != shared.config.address).then(|| listed.address.clone())
+}
+
+async fn ask(address: &str, dialer: &net::rpc::Dialer) -> io::Result<Introduction> {
+    let question = Handshake { version: VERSION, purpose: Purpose::Ask, ..Handshake::default() };
+    let mut stream = connect(address, &question, dialer).await?;
+
+    let mut bytes = Vec::new();
+    read_frame(&mut stream, &mut bytes, GREETING_MAX).await?;
+    read_frame(&mut stream, &mut bytes, GREETING_MAX).await?;
+    wire::msgpack::from_slice(&bytes).map_err(io::Error::other)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Introduction;
+
+    #[test]
+    fn only_another_current_process_with_our_identity_is_an_original() {
+        let own = Introduction { id: "a".into(), cluster: 7, address: "new".into(), is_current: false };
+        let original = || Introduction { address: "old".into(), is_current: true, ..own.clone() };
+        let answers = [
+            original(),
+            Introduction { id: "b".into(), ..original() },
+            Introduction { cluster: 8, ..original() },
+            Introduction { address: "new".into(), ..original() },
+            Introduction { is_current: false, ..original() },
+        ];
+
+        assert_eq!(answers.map(|answer| answer.is_original_of(&own)), [true, false, false, false, false]);
+    }
+}
