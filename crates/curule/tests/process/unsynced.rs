@@ -72,6 +72,21 @@ fn server_in_use(node: &Node, client: &Agent) -> usize {
 }
 
 #[test]
+fn a_read_leaves_a_server_whose_rpc_port_is_silent() {
+    in_own_network("unsynced::a_read_leaves_a_server_whose_rpc_port_is_silent", |net| {
+        let servers = three_with(net, PATIENT);
+        let node = net.node(4);
+        let (home, client) = client_on(&node, &servers);
+        servers[0].process.put("/v1/kv/a", "1").status(200);
+
+        let blocked = servers[server_in_use(&node, &client)].node.address();
+        node.block_rpc(&blocked.to_string());
+        client.get("/v1/kv/a?raw").expect(200, "1");
+        assert!(!home.log().contains("keepalive timeout"), "the read has waited for the end of its connection");
+    });
+}
+
+#[test]
 fn failing_instances_leave_discovery_although_the_rpc_port_is_blocked() {
     in_own_network("unsynced::failing_instances_leave_discovery_although_the_rpc_port_is_blocked", |net| {
         let servers = three_with(net, PATIENT);

@@ -35,6 +35,7 @@ use yamux::Mode;
 use super::dialer::Dialer;
 use super::first_byte::FirstByte;
 use super::inbox::{Budget, Inbox, Message};
+use super::pulse::Pulse;
 use super::session::{Session, SessionEvent};
 use super::stream::{BoxedStream, MuxStream};
 use crate::gateways::Gateways;
@@ -234,6 +235,12 @@ impl Pool {
             let state = link.state.lock();
             state.alive && state.is_vetted
         })
+    }
+
+    /// For how long no byte has come from this address. `None` if there is no session with it.
+    #[must_use]
+    pub fn silence(&self, address: SocketAddr) -> Option<Duration> {
+        self.shared.address(address).sessions.lock().iter().map(|link| link.pulse.silence()).min()
     }
 
     /// Calls a method with encoded arguments and returns the encoded response. Dropping the future cancels the call.
@@ -467,6 +474,7 @@ struct Link {
     room: Arc<Semaphore>,
     /// Notified when a stream becomes idle.
     returned: Notify,
+    pulse: Arc<Pulse>,
     // Held briefly, and never across an await.
     state: Mutex<LinkState>,
 }
@@ -487,11 +495,16 @@ struct LinkState {
 impl Link {
     fn start(stream: BoxedStream, shared: &Arc<Shared>, address: SocketAddr) -> Arc<Link> {
         let limits = shared.limits;
+        // Dropped streams count until the session has cleaned them up.
+        let streams_max = limits.calls_per_session.saturating_add(limits.idle_streams).saturating_mul(2);
+        let session = Session::new(stream, Mode::Client, streams_max, limits.keep_alive, limits.keep_alive_timeout);
+
         let (wishes, wished) = mpsc::channel(STREAM_REQUESTS_MAX);
         let link = Arc::new(Link {
             wishes,
             room: Arc::new(Semaphore::new(limits.calls_per_session)),
             returned: Notify::new(),
+            pulse: session.pulse(),
             state: Mutex::new(LinkState {
                 alive: true,
                 proven: false,
@@ -502,9 +515,6 @@ impl Link {
                 used: Instant::now(),
             }),
         });
-        // Dropped streams count until the session has cleaned them up.
-        let streams_max = limits.calls_per_session.saturating_add(limits.idle_streams).saturating_mul(2);
-        let session = Session::new(stream, Mode::Client, streams_max, limits.keep_alive, limits.keep_alive_timeout);
         let turning = Arc::clone(&link);
         let over = shared.over.clone();
         let known = shared.address(address);

@@ -89,6 +89,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
         }
     }
 
+    pub(super) fn pulse(&self) -> Arc<Pulse> {
+        Arc::clone(&self.pulse)
+    }
+
     /// Waits for the next event; `wanted` asks for a stream of our own. Nothing is lost if the call is cancelled.
     pub(super) async fn next(&mut self, wanted: bool) -> SessionEvent {
         let at = match self.next {

@@ -100,7 +100,10 @@ impl Servers {
             // The sender lives as long as this list.
             let _ = self.0.election.subscribe().wait_for(is_deposed).await;
         };
-        self.0.pings.until_silent(client, server, deposed).await;
+        tokio::select! {
+            () = self.0.pings.until_silent(client, server, deposed) => {}
+            never = self.watch_for_stall(client, server) => match never {},
+        }
 
         self.failed(server);
         self.set_contact(server, false);

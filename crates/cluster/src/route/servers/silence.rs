@@ -1,7 +1,9 @@
-//! Moves an urgent call away from a server that gossips, but is silent on its RPC port or cannot reach the leader.
+//! Moves calls away from a server that gossips, but is silent on its RPC port. Urgent calls move sooner, and also if their
+//! server cannot reach the leader.
 //!
 //! Invariants: a call leaves its server only if that fails a probe which another one passes.
 
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -23,6 +25,10 @@ const FORWARDING_PATIENCE: Duration = Duration::from_secs(1);
 /// move doubles up to the maximum.
 const REST_MIN: Duration = Duration::from_secs(2);
 const REST_MAX: Duration = Duration::from_secs(30);
+
+/// Any other call waits until no byte has come for this long, although `deposed.rs` has pinged the server meanwhile. So a
+/// large answer on a slow link is no reason to move.
+const STALL: Duration = Duration::from_secs(2);
 
 /// What the calls of one agent share.
 #[derive(Debug, Default)]
@@ -50,6 +56,30 @@ impl Servers {
             }
             if rounds.left.as_ref().is_some_and(|(servers, at)| *at > began && servers.contains(&address)) {
                 return;
+            }
+        }
+    }
+
+    /// Marks the server of a waiting call as silent once it is. The router then decides whether the call may move.
+    pub(super) async fn watch_for_stall(&self, client: &RpcClient, address: SocketAddr) -> Infallible {
+        let is_stalled = || client.pool.silence(address).is_none_or(|silence| silence >= STALL);
+        loop {
+            sleep(STALL).await;
+            let mut rounds = self.0.silence.lock().await;
+            let mut others = self.addresses(KnownServer::is_healthy);
+            let is_in_use = others.extract_if(.., |server| *server == address).count() > 0;
+            if !is_in_use || !is_stalled() || rounds.next.is_some_and(|next| Instant::now() < next) {
+                continue;
+            }
+
+            let pings = join_all(others.iter().map(|server| client.probe(*server, &rpc::PING, PING_TIMEOUT)));
+            let has_alternative = Box::pin(pings).await.iter().any(Option::is_some);
+            rounds.next = Some(Instant::now() + PATIENCE);
+
+            if has_alternative && is_stalled() {
+                tracing::info!(target: "agent", %address, "the server in use does not answer; trying another");
+                self.failed(address);
+                self.set_contact(address, false);
             }
         }
     }
