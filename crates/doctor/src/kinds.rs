@@ -186,7 +186,8 @@ pub(crate) const SERVER_DOWN: Kind = Kind {
     code: "server_down",
     severity: Warning,
     summary: "A server is down",
-    remedy: "Start it, or repair its network. If it is gone for good, remove it with force-leave and add a new one.",
+    remedy: "Start it, or repair its network. If it is gone for good, remove it with force-leave and add a new one. In \
+             a managed cluster, use `cluster expel`.",
     manual: "docs/cluster/clusters.md#add-replace-and-remove-servers",
     is_logged_elsewhere: false,
 };
@@ -526,8 +527,9 @@ pub(crate) const CLIENTS_REPORT: Kind = Kind {
 pub(crate) const RENEWAL_FAILED: Kind = Kind {
     code: "renewal_failed",
     severity: Warning,
-    summary: "A member cannot fetch its certificate and keys",
-    remedy: "Open port 8300 of the servers for this host. If it was expelled or is not listed, it needs an invitation.",
+    summary: "A member cannot fetch or store its certificate and keys",
+    remedy: "Open port 8300 of the servers for this host, and check its disk. If it was expelled or is not listed, it \
+             needs an invitation.",
     manual: "docs/cluster/members.md#certificates-and-keys",
     is_logged_elsewhere: true,
 };

@@ -61,6 +61,8 @@ pub struct Membership {
     woken: Notify,
     /// The last error of a renewal, and since when they fail.
     fault: Mutex<Option<(String, Instant)>>,
+    /// Why the current grant is not on the disk.
+    unsaved: Mutex<Option<String>>,
 }
 
 impl Membership {
@@ -79,6 +81,7 @@ impl Membership {
             hinted: 0.into(),
             woken: Notify::new(),
             fault: Mutex::default(),
+            unsaved: Mutex::default(),
         })
     }
 

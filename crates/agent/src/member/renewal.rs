@@ -64,6 +64,9 @@ impl Membership {
                 || *agent.shared.sync_lag.borrow() >= SYNC_PATIENCE;
             if !has_news && !is_in_trouble && !is_due(before.grant.dates, now()) {
                 attempts = 0;
+                if self.unsaved.lock().is_some() {
+                    self.store(before).await;
+                }
                 let _ = timeout(TICK, self.woken.notified()).await;
                 continue;
             }
@@ -178,8 +181,11 @@ impl Membership {
             files.write_stored(&stored)
         };
 
-        if let Ok(Err(error)) = timeout(STORE_WAIT, DATA_DIRECTORY.run(write)).await {
-            tracing::error!(target: LOG, error, "failed to store the certificate and the keys");
+        // A write that takes longer goes on, and is not repeated.
+        let failure = timeout(STORE_WAIT, DATA_DIRECTORY.run(write)).await.ok().and_then(Result::err);
+        let is_first = std::mem::replace(&mut *self.unsaved.lock(), failure.clone()).is_none();
+        if let Some(error) = failure.filter(|_| is_first) {
+            tracing::error!(target: LOG, error, "failed to store the certificate and the keys, will retry");
         }
     }
 
@@ -195,9 +201,10 @@ impl Membership {
         }
     }
 
-    /// Why renewals have failed for a while.
+    /// Why renewals have failed for a while, or why the last one is not stored.
     pub(crate) fn lasting_fault(&self) -> Option<String> {
-        self.fault.lock().clone().filter(|(_, since)| since.elapsed() > FAULT_PATIENCE).map(|(text, _)| text)
+        let lasting = self.fault.lock().clone().filter(|(_, since)| since.elapsed() > FAULT_PATIENCE);
+        lasting.map(|(text, _)| text).or_else(|| self.unsaved.lock().clone())
     }
 
     /// On a server: reacts to each new generation, and reminds the members while it leads.

@@ -163,6 +163,22 @@ fn a_program_without_a_token_registers_its_service_and_can_do_nothing_else() {
 }
 
 #[test]
+fn a_grant_that_cannot_be_stored_is_reported_and_stored_later() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let dir = founder.host.home.data_dir().join("identity");
+
+    // The agent may create the directory again in between.
+    wait_until("a file is in the way", || fs::remove_dir_all(&dir).is_ok() && fs::write(&dir, "").is_ok());
+    founder.order(&["cluster", "rotate"]).unwrap();
+    wait_until("doctor reports it", || {
+        founder.get(&founder.agent, "/v1/operator/doctor").text().contains("renewal_failed")
+    });
+
+    fs::remove_file(&dir).unwrap();
+    wait_until("the key and the grant are stored", || dir.exists() && files_in(&dir).len() == 2);
+}
+
+#[test]
 fn deleted_tokens_are_replaced() {
     let founder = Founder::new(Host::new("s1"), &[]);
     let (host, client) = founder.add("c1", &["-service=web"]);
