@@ -96,6 +96,7 @@ fn explain(invocation: &mut Invocation<'_>) -> Exit {
         invocation.io.say(indented(&compact, "    "));
     } else if rows.is_empty() {
         invocation.io.complain("No instance of this service is registered, or the token may not see any.");
+        invocation.io.complain("If the servers have refused a registration, the log of that host's agent says so.");
     } else {
         invocation.io.say(table(&rows));
     }
