@@ -137,10 +137,8 @@ pub(crate) fn write_verified(pieces: Pieces, mut file: &File, recipients: &[Reci
         encrypt(archive, file, recipients, (&own, &stanza))
     };
     let failed = |error| format!("failed to write the archive: {}", go::reason(&error));
-    let bytes = written
-        .and_then(|()| platform::files::sync_all(&file))
-        .and_then(|()| file.stream_position())
-        .map_err(failed)?;
+    let bytes =
+        written.and_then(|()| platform::files::sync_all(file)).and_then(|()| file.stream_position()).map_err(failed)?;
 
     forget_cached(file);
     let keys = Identities(vec![own]);
@@ -149,7 +147,7 @@ pub(crate) fn write_verified(pieces: Pieces, mut file: &File, recipients: &[Reci
 
     let origin = Origin { keys: fingerprint(recipients), ..Origin::of(&meta) };
     let mut label = Label { origin, bytes, ..Label::default() };
-    fill_in(&mut label, file, &stanza).and_then(|()| platform::files::sync_all(&file)).map_err(failed)?;
+    fill_in(&mut label, file, &stanza).and_then(|()| platform::files::sync_all(file)).map_err(failed)?;
     file.rewind().and_then(|()| keys.open(file)).map_err(failed)?;
     Ok(label)
 }
