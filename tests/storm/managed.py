@@ -1,5 +1,6 @@
 """Sets agents up with `curule cluster init`, `invite` and `join`."""
 
+import json
 import subprocess
 from collections.abc import Mapping
 from pathlib import Path
@@ -48,6 +49,12 @@ def must_set_up(agent: Agent, *words: str) -> None:
 def invite(api: Api, **terms: object) -> str:
     invitation: str = api.must("POST", "operator/cluster/invite", terms).json()["Invitation"]
     return invitation
+
+
+def shared_keys(agent: Agent) -> set[str]:
+    """The root and the gossip key that the agent has stored."""
+    grant = json.loads((agent.data / "identity/grant.json").read_text())["Grant"]
+    return {grant["Root"], grant["Gossip"]["Primary"]}
 
 
 def require_settled(api: Api) -> None:

@@ -78,12 +78,18 @@ class Rotate(MemberFault):
     name = "rotate"
 
     def operate(self) -> None:
+        old_keys = managed.shared_keys(self.agents[0])
         for hangs_up in (False, True, False):
             self.order("rotate", cut="response" if hangs_up else None)
             time.sleep(self.rng.uniform(0, 1.5))
 
         self.cluster.expect("the rotation ends", partial(managed.require_settled, self.api))
+        self.cluster.expect("no agent uses an old key", partial(self._require_replaced, old_keys))
         self.cluster.expect("all certificates are renewed", partial(self._require_renewed, self._ends()), seconds=90)
+
+    def _require_replaced(self, old_keys: set[str]) -> None:
+        behind = [agent.name for agent in self.cluster.agents if managed.shared_keys(agent) & old_keys]
+        require(not behind, f"{behind} do")
 
     def _ends(self) -> dict[str, str]:
         members = self.api.get("operator/cluster")["Members"]
