@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use server::leader::ServerReport;
 use state::member::{Expulsion, Member, MemberCommand, NewKeys};
 use state::{Level, State};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 use wire::rpc::Empty;
 
 use super::{change, method, new_gossip_key, new_keys, now};
@@ -25,6 +25,9 @@ use crate::{Error, LocalServer, MethodSpec};
 /// A rotation may overtake an expulsion, or autopilot may add the server again in between.
 const ATTEMPTS_MAX: usize = 4;
 const PING_WAIT: Duration = Duration::from_secs(3);
+/// A leader that has just taken over from the expelled one does not know yet that its followers are healthy.
+const HEALTH_WAIT: Duration = Duration::from_secs(5);
+const HEALTH_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -157,21 +160,38 @@ async fn answers(server: &LocalServer, peer: &ServerReport) -> bool {
     peer.leader || matches!(timeout(PING_WAIT, remote.ask::<_, Empty>(&PING, &Empty {})).await, Ok(Ok(_)))
 }
 
+/// How many voters beside this one are healthy, and how many there are.
+async fn other_voters(server: &LocalServer, id: &str) -> Result<(usize, usize), Error> {
+    let servers = server.servers_report().await?.servers;
+    let others = servers.iter().filter(|peer| peer.voter && peer.id != id);
+
+    let answering = join_all(others.clone().filter(|peer| peer.healthy).map(|peer| answers(server, peer))).await;
+    Ok((answering.into_iter().filter(|answers| *answers).count(), others.count()))
+}
+
+async fn require_majority_without(server: &LocalServer, own: &ServerReport, name: &str) -> Result<(), Error> {
+    let deadline = Instant::now() + HEALTH_WAIT;
+    loop {
+        let (healthy, voters) = other_voters(server, &own.id).await?;
+        if 2 * healthy > voters {
+            return Ok(());
+        }
+        if voters == 0 || Instant::now() >= deadline {
+            let text = format!(
+                "without {name:?}, {healthy} of {voters} voters would be healthy, which is no majority. Add or repair a \
+                 server first. Nothing was changed"
+            );
+            return Err(state::Error::failed(text).into());
+        }
+        sleep(HEALTH_INTERVAL).await;
+    }
+}
+
 async fn remove_vote(server: &LocalServer, member: &Member) -> Result<(), Error> {
     let servers = server.servers_report().await?.servers;
     let Some(own) = servers.iter().find(|peer| member.is_called(&peer.id)) else { return Ok(()) };
-
-    let others = servers.iter().filter(|peer| peer.voter && peer.id != own.id);
-    let voters = others.clone().count();
-    let answering = join_all(others.filter(|peer| peer.healthy).map(|peer| answers(server, peer))).await;
-    let healthy = answering.into_iter().filter(|answers| *answers).count();
-    if own.voter && 2 * healthy <= voters {
-        let text = format!(
-            "without {:?}, {healthy} of {voters} voters would be healthy, which is no majority. Add or repair a server \
-             first. Nothing was changed",
-            member.name
-        );
-        return Err(state::Error::failed(text).into());
+    if own.voter {
+        require_majority_without(server, own, &member.name).await?;
     }
 
     if own.leader {
