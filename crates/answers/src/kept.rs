@@ -177,3 +177,27 @@ impl Answers {
         self.store.remove(key).map(|entry| entry.class)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use state::Index;
+
+    use super::{Duration, Found, Kept, QueryMeta, Response};
+    use crate::chunks::Chunked;
+
+    /// An answer that was read in this second, from a server that was this many seconds behind.
+    fn kept(index: u64, read_at: u64, lag: u64) -> Kept {
+        let read_at = Duration::from_secs(read_at);
+        let last_contact = Duration::from_secs(lag);
+        let meta = QueryMeta { index: Index(index), known_leader: true, last_contact, ..QueryMeta::default() };
+        let found = Found { response: Response::new([0; _], Chunked::whole(Vec::new().into()), false), meta };
+
+        Kept { found, call: 0, sent: read_at, received: read_at, current_at: read_at.saturating_sub(last_contact) }
+    }
+
+    #[test]
+    fn a_lower_index_replaces_a_saved_answer_only_if_it_is_more_recent() {
+        let saved = Kept { current_at: Duration::from_secs(100), ..kept(10, 0, 0) };
+        assert_eq!([20, 0].map(|lag| kept(5, 110, lag).supersedes(&saved)), [false, true]);
+    }
+}

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use answers::{Answer, Cause, Origin, Outcome, ReadId, Refusal};
 use state::catalog::SERF_HEALTH;
+use state::health::HealthFilter;
 use state::{Index, QueryMeta};
 
 use super::Planted;
@@ -79,7 +80,8 @@ impl World {
             *last = sent.max(*last);
         }
         if let (Outcome::Found(found), Token::Plain) = (outcome, lookup.token) {
-            let rows = rows_of(&found.response);
+            let mut rows = rows_of(&found.response);
+            rows.retain(|row| row.passes(HealthFilter::OnlyPassing, &[]));
             self.oracle.kept.retain(|known| rows.iter().any(|row| instance(row) == instance(known)));
         }
     }
@@ -197,7 +199,11 @@ impl World {
 
         let confirmed = &self.oracle.confirmed_at;
         let has_contact = confirmed.values().any(|sent| case.began < *sent + SECOND);
-        let is_confirmed = self.oracle.wrote_at > case.began || confirmed.get(&lookup) >= Some(&self.oracle.wrote_at);
+        // While the agent corrects answers, it asks for all instances and filters them itself.
+        let unfiltered = (lookup.form == Form::Passing && self.process.answers.corrects())
+            .then(|| confirmed.get(&Lookup { form: Form::All, ..lookup }));
+        let confirmed_at = confirmed.get(&lookup).max(unfiltered.flatten());
+        let is_confirmed = self.oracle.wrote_at > case.began || confirmed_at >= Some(&self.oracle.wrote_at);
         unless(case.origin != Origin::Busy || has_contact && is_confirmed, "a busy answer is unconfirmed")
     }
 

@@ -25,12 +25,10 @@ fn promises_are_kept() {
     }
 }
 
-/// Each of these seeds needs a rare order of events. They change their meaning if the simulation draws other numbers.
+/// This seed has that rare order of events. It changes its meaning if the simulation draws other numbers.
 #[test]
-fn promises_are_kept_in_rare_cases() {
-    for (seed, case) in [(122, "a lagging server filters another instance"), (143, "it answers after a restart")] {
-        assert_eq!(run(seed, Planted::Nothing).breaches, [""; 0], "{case}");
-    }
+fn promises_are_kept_if_a_lagging_server_filters_another_instance() {
+    assert_eq!(run(122, Planted::Nothing).breaches, [""; 0]);
 }
 
 #[test]
