@@ -43,3 +43,12 @@ class Members(Tests):
         expect(self.view.get_by_text("ends")).to_be_visible()
         self.assert_accessible()
         self.assert_fits_a_phone()
+
+    def test_the_members_may_arrive_without_the_nodes(self) -> None:
+        self.go("services")
+        self.log_in(self.agent.token)
+        self.page.route("**/v1/health/summary/nodes*", lambda route: route.fulfill(status=500, body="No cluster leader"))
+
+        with self.page.expect_request_finished(lambda request: "/v1/operator/cluster" in request.url):
+            self.go("nodes")
+        expect(self.view).to_contain_text("No cluster leader")

@@ -36,7 +36,8 @@ class Nodes extends Filtered {
     this.watchPart("cluster", path("operator", "cluster"), { everyMs: MEMBERS_EVERY_MS, optional: true });
   }
 
-  loaded() {
+  loaded(/** @type {string} */ name) {
+    if (name !== "nodes") return;
     /** @type {Summary[]} */ (this.data["nodes"]).sort((one, other) => urgency(status(one), status(other)));
   }
 
