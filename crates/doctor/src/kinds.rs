@@ -84,6 +84,7 @@ pub const ALL: &[&Kind] = &[
     &CLIENTS_REPORT,
     &AGENTS_NOT_SYNCED,
     &RENEWAL_FAILED,
+    &EXPELLED,
     &RENEWAL_OVERDUE,
     &INVITATION_ENDING,
     &VERSIONS_DIFFER,
@@ -521,6 +522,15 @@ pub(crate) const CLIENTS_REPORT: Kind = Kind {
     summary: "Client agents report a finding",
     remedy: "Run doctor against one of these agents for the cause and the remedy.",
     manual: "docs/operate/doctor.md#client-agents",
+    is_logged_elsewhere: true,
+};
+
+pub(crate) const EXPELLED: Kind = Kind {
+    code: "expelled",
+    severity: Critical,
+    summary: "This host was expelled from the cluster",
+    remedy: "Stop its agent. To use the host again, empty its data directory and join with a new invitation.",
+    manual: "docs/cluster/members.md#expel-a-host",
     is_logged_elsewhere: true,
 };
 

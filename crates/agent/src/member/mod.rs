@@ -8,7 +8,7 @@ mod renewal;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use acl::Secret;
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -63,6 +63,7 @@ pub struct Membership {
     fault: Mutex<Option<(String, Instant)>>,
     /// Why the current grant is not on the disk.
     unsaved: Mutex<Option<String>>,
+    is_expelled: AtomicBool,
 }
 
 impl Membership {
@@ -82,12 +83,18 @@ impl Membership {
             woken: Notify::new(),
             fault: Mutex::default(),
             unsaved: Mutex::default(),
+            is_expelled: false.into(),
         })
     }
 
     #[must_use]
     pub fn stored(&self) -> Arc<Stored> {
         self.stored.load_full()
+    }
+
+    /// Whether the leader's last answer has said so.
+    pub(crate) fn is_expelled(&self) -> bool {
+        self.is_expelled.load(Ordering::Relaxed)
     }
 
     fn replace_stored(&self, new: Arc<Stored>) {

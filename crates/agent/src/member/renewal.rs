@@ -127,7 +127,10 @@ impl Membership {
             answer = ask(&seeded, &self.tls, self.host.source, &request).await.or(answer);
         }
 
-        let stored = match (answer?, &self.host.invitation) {
+        let answer = answer?;
+        self.is_expelled.store(matches!(answer, Enrolled::Refused(Refusal::Expelled)), Ordering::Relaxed);
+
+        let stored = match (answer, &self.host.invitation) {
             (Enrolled::Granted(grant), _) => Stored { grant: *grant, seeds: before.seeds.clone() },
             (Enrolled::Refused(Refusal::NotAMember), Some(ticket)) => join(&self.host, ticket, || Ok(())).await?,
             (Enrolled::Refused(refusal), _) => return Err(refusal.to_string()),

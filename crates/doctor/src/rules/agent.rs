@@ -65,6 +65,7 @@ fn check_process(node: &str, process: &Process, report: &mut Report) {
         late_probes,
         doubles,
         renewal_fault,
+        is_expelled: _,
         answers_offline,
         check_runs,
     } = process;
