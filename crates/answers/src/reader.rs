@@ -190,7 +190,8 @@ impl Answers {
         Poll::Pending
     }
 
-    /// After a partition, the servers may take running nodes for failed. A filter there would leave nothing to correct.
+    /// After a partition, the servers may take running nodes for failed, and filter their instances out. So the agent
+    /// asks for all instances, corrects them, and then filters them itself.
     fn unfiltered(&self, read: &Read) -> Option<Arc<Question>> {
         let Shape::Instances(query) = &read.question.shape else { return None };
         let is_needed = self.corrects() && read.takes_memory() && query.health_filter_type != HealthFilter::All;

@@ -14,11 +14,12 @@ use crate::{Answers, Effect, Note};
 const JOIN_WAIT: Duration = Duration::from_millis(1200);
 /// An election that is shorter is no outage.
 const ELECTION_MAX: Duration = Duration::from_secs(2);
-/// Answers are corrected for this long after an outage, and after each answer of the servers that needed it. Other
-/// agents may still be cut off from them.
+/// The agent corrects answers for this long after an outage, because other agents may still be cut off from the servers.
+/// The time starts again whenever it has to correct an answer of the servers.
 const RECOVERY: Duration = Duration::from_secs(15);
 /// The same if a node has failed. A restarted leader waits a minute before it removes the nodes that it does not know.
 const LONG_RECOVERY: Duration = Duration::from_secs(90);
+/// The corrections end after this time, even if the catalog is still wrong.
 const RECOVERY_MAX: Duration = Duration::from_secs(600);
 /// The time for gossip to tell a leader which nodes have outlived a partition.
 const SETTLING: Duration = Duration::from_secs(5);

@@ -213,7 +213,7 @@ fn question_of(
     context.into_question(discovery, sharing)
 }
 
-/// Answers of other datacenters are not corrected, so they need none.
+/// The same lookup, with the failing instances too. `None` for another datacenter: the agent never corrects its answers.
 fn unfiltered(question: &Question) -> Option<Question> {
     let Shape::Instances(filtered) = &question.shape else { return None };
     let Context { may, caller, is_prompt, datacenter: None, .. } = Context::of(question) else { return None };

@@ -3,7 +3,7 @@
 //! Both would have a vote under one node ID, so two leaders could be elected. A copy cannot be told from a server that
 //! has moved, unless the original still answers at the address in Raft's configuration.
 //!
-//! Invariants: only a server without a leader gives way, and only to one that has a leader and has caught up with it.
+//! Invariants: a server gives up its vote only while it has no leader. The original must have a leader, and have caught up.
 
 use std::io;
 use std::sync::Weak;

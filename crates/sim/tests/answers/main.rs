@@ -25,7 +25,7 @@ fn promises_are_kept() {
     }
 }
 
-/// This seed has that rare order of events. It changes its meaning if the simulation draws other numbers.
+/// Seed 122 has this rare order of events. If the simulation draws other numbers, find another seed that has it.
 #[test]
 fn promises_are_kept_if_a_lagging_server_filters_another_instance() {
     assert_eq!(run(122, Planted::Nothing).breaches, [""; 0]);

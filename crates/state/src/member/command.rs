@@ -56,7 +56,7 @@ pub struct Renewal {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Expulsion {
-    /// They are barred, also if they are not listed.
+    /// The hosts to expel. In a cluster that was set up by hand, they are not in the table of members.
     pub members: Vec<Member>,
     /// Also all members and invitations of this group.
     pub group: String,
