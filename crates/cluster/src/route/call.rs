@@ -272,7 +272,11 @@ impl Path<'_> {
         };
         let result = result.unwrap_or_else(|| match sent {
             Some(sent) if !sent.may_have_happened() => Err(Error::Unreachable(format!("{address} does not answer"))),
-            _ => Err(Error::abandoned()),
+            Some(sent) => {
+                sent.withdraw();
+                Err(Error::abandoned())
+            }
+            None => Err(Error::abandoned()),
         });
         match (self, result.as_ref().err().filter(|error| blames_server(error))) {
             (Path::Client(servers), Some(_)) => servers.failed(address),

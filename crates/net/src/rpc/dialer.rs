@@ -7,6 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use socket2::{SockRef, Socket};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpSocket, TcpStream};
 
@@ -19,6 +20,19 @@ use crate::tls::rpc::Policy;
 /// A raft connection is closed if its data is not acknowledged within this time. Otherwise messages for a host that
 /// vanished would queue in the kernel for a quarter of an hour.
 const RAFT_UNACKNOWLEDGED: Duration = Duration::from_secs(5);
+
+/// A second handle of a connection. The connection closes when both are dropped.
+pub(super) struct Reset(Option<Socket>);
+
+impl Reset {
+    /// Drops the bytes that are unsent at the close. Otherwise the kernel would go on trying to deliver them for minutes.
+    pub(super) fn discard_unsent(self) {
+        if let Some(socket) = self.0 {
+            // It fails only if the connection is gone.
+            let _ = socket.set_linger(Some(Duration::ZERO));
+        }
+    }
+}
 
 /// How this agent connects to servers.
 #[derive(Clone, Debug, Default)]
@@ -34,13 +48,25 @@ impl Dialer {
     /// Connects, performs the TLS handshake if the policy asks for it, and sends the first byte. The caller sets the
     /// time limit.
     pub async fn dial(&self, address: SocketAddr, kind: FirstByte) -> io::Result<BoxedStream> {
+        Ok(self.dial_resettable(address, kind).await?.0)
+    }
+
+    /// Only a session that goes straight to its server can be reset.
+    pub(super) async fn dial_resettable(
+        &self,
+        address: SocketAddr,
+        kind: FirstByte,
+    ) -> io::Result<(BoxedStream, Reset)> {
         if let Some((gateways, datacenter)) = self.gateways.as_ref().zip(self.tls.datacenter()) {
-            return gateways.dial(datacenter, address, kind).await;
+            return Ok((gateways.dial(datacenter, address, kind).await?, Reset(None)));
         }
+
         let mut socket = self.connect(address).await?;
         if kind == FirstByte::Raft {
             platform::sockets::limit_unacknowledged(&socket, RAFT_UNACKNOWLEDGED)?;
         }
+        let reset = Reset((kind == FirstByte::Session).then(|| SockRef::from(&socket).try_clone()).transpose()?);
+
         let mut stream: BoxedStream = match self.tls.caller() {
             Some(caller) => {
                 socket.write_all(&[TLS]).await?;
@@ -50,10 +76,11 @@ impl Dialer {
         };
         stream.write_all(&[kind.byte()]).await?;
         stream.flush().await?;
-        Ok(stream)
+        Ok((stream, reset))
     }
 
-    pub(crate) async fn connect(&self, address: SocketAddr) -> io::Result<TcpStream> {
+    /// Only connects. The port need not be an RPC port.
+    pub async fn connect(&self, address: SocketAddr) -> io::Result<TcpStream> {
         let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
         if let Some(source) =
             self.source.filter(|source| !source.is_unspecified() && source.is_ipv4() == address.is_ipv4())

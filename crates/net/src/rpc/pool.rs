@@ -16,8 +16,8 @@ use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -32,7 +32,7 @@ use wire::msgpack;
 use wire::rpc::{Fault, RequestHeader, ResponseHeader};
 use yamux::Mode;
 
-use super::dialer::Dialer;
+use super::dialer::{Dialer, Reset};
 use super::first_byte::FirstByte;
 use super::inbox::{Budget, Inbox, Message};
 use super::pulse::Pulse;
@@ -58,6 +58,8 @@ const LEAVING_MAX: usize = 64;
 const STREAM_REQUESTS_MAX: usize = 64;
 /// How often streams that are too old for reuse are closed. Consul logs an error if it has to close them itself.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+/// If a session has delivered bytes within this time, it has probably delivered the calls too.
+const WITHDRAWAL_SILENCE: Duration = Duration::from_millis(300);
 
 /// The limits of a pool.
 #[derive(Clone, Copy, Debug)]
@@ -143,12 +145,29 @@ pub struct Pool {
 
 /// See [`Pool::track_sending`].
 #[derive(Clone, Default)]
-pub struct Sent(Arc<AtomicBool>);
+pub struct Sent(Arc<Sending>);
+
+#[derive(Default)]
+struct Sending {
+    has_begun: AtomicBool,
+    link: Mutex<Weak<Link>>,
+}
 
 impl Sent {
     #[must_use]
     pub fn may_have_happened(&self) -> bool {
-        self.0.load(Ordering::Acquire)
+        self.0.has_begun.load(Ordering::Acquire)
+    }
+
+    /// Resets the session of a call that was given up, if it is silent. Behind a firewall, the call could otherwise arrive much
+    /// later, and undo a newer write. The session stays while another tracked call waits on it, which may still succeed.
+    pub fn withdraw(&self) {
+        let Some(link) = self.0.link.lock().upgrade() else { return };
+        let mut state = link.state.lock();
+        if state.tracked_calls == 0 && link.pulse.silence() >= WITHDRAWAL_SILENCE {
+            state.alive = false;
+            link.withdrawn.cancel();
+        }
     }
 }
 
@@ -225,7 +244,7 @@ impl Pool {
 
     fn note_sending(&self) {
         if let Some(Sent(sent)) = &self.sent {
-            sent.store(true, Ordering::Release);
+            sent.has_begun.store(true, Ordering::Release);
         }
     }
 
@@ -300,6 +319,9 @@ impl Pool {
                 None => return Err(CallError::Closed { never_sent: true }),
             },
         };
+        if let Some(sent) = &self.sent {
+            lease.track(sent);
+        }
         let conversation = lease.conversation.insert(conversation);
         self.note_sending();
         timeout_at(deadline, conversation.ask(method, args)).await.map_err(|_| busy())??;
@@ -362,9 +384,9 @@ impl Pool {
             return Err(CallError::Unreachable(text));
         }
         // Boxed, so that a call that waits does not keep room for a TLS handshake.
-        let dialled = timeout_at(deadline, Box::pin(self.shared.dial(address, FirstByte::Session))).await;
-        let stream = match dialled {
-            Ok(Ok(stream)) => stream,
+        let dialled = timeout_at(deadline, Box::pin(self.shared.dial_session(address))).await;
+        let (stream, reset) = match dialled {
+            Ok(Ok(dialled)) => dialled,
             Ok(Err(error)) => {
                 let text = dial_text(address, &error);
                 known.failed(text.clone());
@@ -372,7 +394,7 @@ impl Pool {
             }
             Err(_) => return Err(late()),
         };
-        let link = Link::start(stream, &self.shared, address);
+        let link = Link::start(stream, reset, &self.shared, address);
         known.sessions.lock().retain(|link| link.state.lock().alive);
         known.sessions.lock().push(Arc::clone(&link));
         link.lease(&limits).ok_or(CallError::Closed { never_sent: true })
@@ -396,6 +418,10 @@ impl Shared {
         tokio::time::timeout(self.limits.dial_timeout, self.dialer.dial(address, kind))
             .await
             .map_err(io::Error::from)?
+    }
+
+    async fn dial_session(&self, address: SocketAddr) -> io::Result<(BoxedStream, Reset)> {
+        tokio::time::timeout(self.limits.dial_timeout, self.dialer.dial_resettable(address, FirstByte::Session)).await?
     }
 }
 
@@ -475,6 +501,7 @@ struct Link {
     /// Notified when a stream becomes idle.
     returned: Notify,
     pulse: Arc<Pulse>,
+    withdrawn: CancellationToken,
     // Held briefly, and never across an await.
     state: Mutex<LinkState>,
 }
@@ -486,6 +513,8 @@ struct LinkState {
     /// See [`Pool::set_vetted`].
     is_vetted: bool,
     calls: usize,
+    /// Those of them that have a [`Sent`].
+    tracked_calls: usize,
     idle: Vec<Conversation>,
     /// Streams of cancelled calls.
     leaving: Vec<MuxStream>,
@@ -493,7 +522,7 @@ struct LinkState {
 }
 
 impl Link {
-    fn start(stream: BoxedStream, shared: &Arc<Shared>, address: SocketAddr) -> Arc<Link> {
+    fn start(stream: BoxedStream, reset: Reset, shared: &Arc<Shared>, address: SocketAddr) -> Arc<Link> {
         let limits = shared.limits;
         // Dropped streams count until the session has cleaned them up.
         let streams_max = limits.calls_per_session.saturating_add(limits.idle_streams).saturating_mul(2);
@@ -505,11 +534,13 @@ impl Link {
             room: Arc::new(Semaphore::new(limits.calls_per_session)),
             returned: Notify::new(),
             pulse: session.pulse(),
+            withdrawn: CancellationToken::new(),
             state: Mutex::new(LinkState {
                 alive: true,
                 proven: false,
                 is_vetted: false,
                 calls: 0,
+                tracked_calls: 0,
                 idle: Vec::new(),
                 leaving: Vec::new(),
                 used: Instant::now(),
@@ -519,7 +550,7 @@ impl Link {
         let over = shared.over.clone();
         let known = shared.address(address);
         tokio::spawn(async move {
-            let why = turning.turn(session, wished, &limits, over).await;
+            let why = turning.turn(session, reset, wished, &limits, over).await;
             let proven = {
                 let mut state = turning.state.lock();
                 state.alive = false;
@@ -541,14 +572,17 @@ impl Link {
     async fn turn(
         &self,
         mut session: Session<BoxedStream>,
+        reset: Reset,
         mut wished: mpsc::Receiver<oneshot::Sender<MuxStream>>,
         limits: &PoolLimits,
         over: CancellationToken,
     ) -> String {
         let mut wish: Option<oneshot::Sender<MuxStream>> = None;
         let mut sweep = pin!(self.sweep(limits.stream_reuse));
-        loop {
+        let mut withdrawn = pin!(self.withdrawn.cancelled());
+        let failure = loop {
             tokio::select! {
+                () = &mut withdrawn => break "a call was withdrawn".to_owned(),
                 () = over.cancelled() => {
                     session.close().await;
                     return "shut down".to_owned();
@@ -564,7 +598,7 @@ impl Link {
                     }
                     // Servers open no streams.
                     SessionEvent::Opened(stream) => drop(stream),
-                    SessionEvent::Over(why) => return why,
+                    SessionEvent::Over(why) => break why,
                     SessionEvent::Tick if self.retire(limits) => {
                         session.close().await;
                         return "idle".to_owned();
@@ -572,7 +606,10 @@ impl Link {
                     SessionEvent::Tick => {}
                 },
             }
-        }
+        };
+
+        reset.discard_unsent();
+        failure
     }
 
     /// Waits until a stream has been idle for a while, then closes those that are too old for reuse.
@@ -618,7 +655,8 @@ impl Link {
             return None;
         }
         state.calls += 1;
-        Some(Lease { link: Arc::clone(self), room: None, conversation: None, idle_streams: limits.idle_streams })
+        let idle_streams = limits.idle_streams;
+        Some(Lease { link: Arc::clone(self), room: None, conversation: None, idle_streams, is_tracked: false })
     }
 
     /// A new stream; `None` if the session is over.
@@ -644,12 +682,22 @@ struct Lease {
     room: Option<OwnedSemaphorePermit>,
     conversation: Option<Conversation>,
     idle_streams: usize,
+    is_tracked: bool,
+}
+
+impl Lease {
+    fn track(&mut self, Sent(sent): &Sent) {
+        *sent.link.lock() = Arc::downgrade(&self.link);
+        self.link.state.lock().tracked_calls += 1;
+        self.is_tracked = true;
+    }
 }
 
 impl Drop for Lease {
     fn drop(&mut self) {
         let mut state = self.link.state.lock();
         state.calls -= 1;
+        state.tracked_calls -= usize::from(self.is_tracked);
         state.used = Instant::now();
         let Some(Conversation { mut stream, inbox, calls, sent, at }) = self.conversation.take() else { return };
         match at {

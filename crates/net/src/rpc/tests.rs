@@ -21,6 +21,7 @@ use crate::tls::rpc::Policy;
 mod hostile;
 mod idle_streams;
 mod tls;
+mod withdrawal;
 
 /// The timeout for every wait in these tests.
 const TIMEOUT: Duration = Duration::from_secs(20);
