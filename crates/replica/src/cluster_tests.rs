@@ -8,6 +8,7 @@ mod replication;
 mod restore;
 mod sides;
 mod store;
+mod undecided;
 mod unreadable;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -208,7 +209,8 @@ fn a_leader_that_is_cut_off_gives_up_before_another_one_leads() {
     }
     let leaders = pool.leaders();
     assert!(leaders.len() == 1 && leaders[0] != old, "{leaders:?}");
-    assert_eq!(pool.answers(old), [(1, false), (2, false)]);
+    pool.pass(1500);
+    assert_eq!(pool.answers(old), [(2, false), (1, false)]);
     pool.leader().propose(ProposalId(3), set("kept")).unwrap();
     pool.pass(200);
     assert!(!pool.agree());

@@ -12,7 +12,7 @@ use raft::{INVALID_ID, StateRole};
 
 use crate::configuration::{Peer, number_of};
 use crate::timing::{HEARTBEAT_TICKS, LEASE_TICKS};
-use crate::{Error, Lease, Moment, OWN, ProposalId, Replica, Turn};
+use crate::{Error, Lease, Moment, ProposalId, Replica, Turn};
 
 /// Maximum number of rounds in flight. Heartbeats are sent every few ticks, and a leader without responses steps down.
 const ROUNDS_MAX: usize = 1024;
@@ -91,7 +91,7 @@ impl Replica {
     }
 
     /// Whether this leader has stopped hearing from its majority. New writes should wait then. If it is deposed, one
-    /// that was not proposed can go to the next leader, while the outcome of a proposed one is unknown.
+    /// that was not proposed can go to the next leader, while the outcome of a proposed one may stay unknown.
     #[must_use]
     pub fn is_unanswered(&self, now: Moment) -> bool {
         self.is_leader() && !self.is_alone() && self.rounds.are_overdue(now)
@@ -382,8 +382,7 @@ impl Replica {
             }
         }
         if raft.state != StateRole::Leader && !(alone && self.outage.is_some()) {
-            let lost = std::mem::take(&mut self.pending).into_values().map(|(_, id)| (id, Err(Error::Lost)));
-            turn.answers.extend(lost.filter(|(id, _)| id.0 < OWN));
+            self.keep_undecided(now, turn);
             let unconfirmed = self.rounds.abandon().into_iter().map(|id| (id, Err(Error::NotLeader)));
             turn.answers.extend(unconfirmed);
         }

@@ -50,6 +50,7 @@ mod storage;
 #[cfg(test)]
 mod tests;
 mod timing;
+mod undecided;
 mod vacancy;
 mod view;
 
@@ -77,6 +78,7 @@ pub use crate::repair::RepairStep;
 pub use crate::replication::Channel;
 pub use crate::room::Room;
 pub use crate::timing::Timing;
+pub use crate::undecided::{TermEnd, UNDECIDED_NS};
 use crate::view::LogView;
 
 /// The approximate size of the batches in which raft returns committed entries. They should fit into the processor's cache.
@@ -93,7 +95,7 @@ pub enum Error {
     Unfit(String),
     /// This replica does not lead; nothing was proposed.
     NotLeader,
-    /// Leadership was lost after the proposal was made. The entry may or may not be applied.
+    /// Leadership was lost after the proposal was made, and its result has not come in time. The entry may or may not be applied.
     Lost,
     /// Another membership change is in progress, or the change is invalid.
     NoChange(String),
@@ -148,6 +150,8 @@ pub struct Turn {
     pub has_met_damage: bool,
     /// Ask this peer whether its process runs. If it answers, call [`Replica::peer_runs`].
     pub silent_leader: Option<Peer>,
+    /// This server was deposed with pending proposals. Ask its peers where this term has ended, for [`Replica::learn_term_end`].
+    pub undecided_term: Option<u64>,
     /// Failed members to force-leave from the gossip pool.
     pub force_leave: Vec<String>,
     /// Log messages from the leader's tasks.
@@ -187,6 +191,8 @@ pub struct Stats {
     pub ahead: u64,
     /// Sessions with a running TTL.
     pub timed_sessions: usize,
+    /// The end of the term before that of the last applied entry.
+    pub term_end: TermEnd,
 }
 
 /// A replica's settings.
@@ -224,6 +230,8 @@ pub struct Replica {
     staged: Vec<(ProposalId, Vec<u8>)>,
     /// Proposals in flight by log index, with the term in which they were appended.
     pending: BTreeMap<u64, (u64, ProposalId)>,
+    undecided: undecided::Undecided,
+    term_end: TermEnd,
     own_proposals: u64,
     /// Set while the store is full or failing; raft has discarded its unstored entries. A sole voter still acts as the
     /// leader, since no other server can.
@@ -302,6 +310,8 @@ impl Replica {
             outbox,
             staged: Vec::new(),
             pending: BTreeMap::new(),
+            undecided: undecided::Undecided::default(),
+            term_end: TermEnd::default(),
             own_proposals: OWN,
             outage: None,
             failures: 0,
@@ -428,6 +438,7 @@ impl Replica {
             return Err(Error::Fatal(reason.clone()));
         }
         let mut turn = Turn::default();
+        self.settle_undecided(now, &mut turn);
         self.reread(now)?;
         self.end_outage(now)?;
         if self.outage.is_none() {
@@ -469,7 +480,8 @@ impl Replica {
         // A sole voter needs no heartbeats, and followers have no tasks.
         let tick = (!self.is_alone()).then_some(self.next_tick);
         let task = self.tasks.deadline().into_iter().chain(self.restoring.deadline()).filter(|_| self.leads);
-        let others = [self.histories.deadline(), self.flows.deadline(), self.vacancy.and_then(|it| it.deadline())];
+        let vacancy = self.vacancy.and_then(|it| it.deadline());
+        let others = [self.histories.deadline(), self.flows.deadline(), self.undecided.deadline(), vacancy];
         tick.into_iter().chain(task).chain(others.into_iter().flatten()).min()
     }
 
@@ -505,6 +517,7 @@ impl Replica {
             first_log_index: store.first_index(),
             ahead: if self.state.migration().is_none() { self.ahead } else { 0 },
             timed_sessions: self.tasks.timed_sessions(),
+            term_end: self.term_end,
         }
     }
 
@@ -574,6 +587,7 @@ impl Replica {
         for entry in entries {
             let index = Index(entry.index + self.ahead);
             turn.applied_bytes += entry.data.len() as u64;
+            self.note_term_end(entry.term);
             let is_change = entry.get_entry_type() != EntryType::EntryNormal;
             let is_piece = !is_change && restore::is_piece(&entry.data);
             let is_step = !is_change && migration::is_step(&entry.data);
@@ -614,22 +628,24 @@ impl Replica {
             if is_change {
                 self.apply_change(&entry, turn)?;
             }
-            let answered = self.pending.remove(&entry.index).filter(|(term, _)| *term == entry.term);
+            let applied = SnapshotMeta { index: entry.index, term: entry.term };
+            let pending = self.pending.remove(&entry.index).filter(|(term, _)| *term == entry.term);
+            let answered = self.undecided.decide(applied, turn).or(pending.map(|(_, id)| id));
             let is_restoring = self.restoring.is_under_way();
             let view = self.node.mut_store();
             if entry.term != view.applied.term {
                 self.probe.term_began(&self.state, entry.term);
             }
-            view.applied = SnapshotMeta { index: entry.index, term: entry.term };
+            view.applied = applied;
             if let Some(before) = view.before_restore.take_if(|_| !is_restoring) {
                 turn.discarded = Some(Box::new((turn.discarded.take(), before)));
             }
             match (answered, outcome) {
                 (None, _) => {}
-                (Some((_, id)), Some(outcome)) => turn.answers.push((id, Ok(outcome))),
-                (Some((_, id)), None) if is_change => turn.confirmed.push(id),
+                (Some(id), Some(outcome)) => turn.answers.push((id, Ok(outcome))),
+                (Some(id), None) if is_change => turn.confirmed.push(id),
                 // Raft replaced the proposal with an empty entry, or Consul leads again.
-                (Some((_, id)), None) => turn.answers.push((id, Err(Error::NotLeader))),
+                (Some(id), None) => turn.answers.push((id, Err(Error::NotLeader))),
             }
         }
         if !is_observed {

@@ -48,6 +48,7 @@ impl Replica {
         let told = if self.is_alone() { error.clone() } else { Error::Lost };
         let unanswered = std::mem::take(&mut self.pending).into_values();
         turn.answers.extend(unanswered.map(|(_, id)| (id, Err(told.clone()))));
+        self.undecided.give_up(turn);
         if !self.is_alone() {
             self.lease.revoke();
         }

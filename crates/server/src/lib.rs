@@ -327,6 +327,8 @@ pub(crate) enum Request {
     OriginalRuns {
         address: String,
     },
+    /// A peer has told where the term of this deposed leader has ended.
+    TermEnded(replica::TermEnd),
     /// The result of sending a snapshot.
     SnapshotSent {
         number: u64,

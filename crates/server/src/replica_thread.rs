@@ -188,6 +188,11 @@ impl ReplicaLoop {
                     self.fence(error);
                 }
             }
+            Request::TermEnded(end) => {
+                if let Some(replica) = &mut self.replica {
+                    replica.learn_term_end(end);
+                }
+            }
             Request::SnapshotSent { number, arrived } => {
                 if let Some(replica) = &mut self.replica {
                     replica.snapshot_sent(number, arrived);
@@ -392,6 +397,13 @@ impl ReplicaLoop {
         }
         if let Some(leader) = turn.silent_leader {
             self.shared.raft_runtime.handle().spawn(self.reception.clone().check_silent(leader));
+        }
+        if let Some(term) = turn.undecided_term {
+            let Configuration { cluster, peers, .. } = replica.configuration();
+            for peer in peers.values().filter(|peer| peer.id != self.shared.config.node_id) {
+                let asking = self.reception.clone().ask_for_term_end(peer.clone(), *cluster, term);
+                self.shared.raft_runtime.handle().spawn(asking);
+            }
         }
         if !turn.force_leave.is_empty() {
             self.shared.force_leaves.send_replace(turn.force_leave);

@@ -9,11 +9,13 @@
 //! Not here: the meaning of messages; access control (the listener).
 
 mod addresses;
+mod introduction;
 mod line;
 mod links;
 mod original;
 mod pulse;
 mod snapshot;
+mod term_end;
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -34,8 +36,9 @@ use tokio::sync::mpsc::{Sender, channel};
 use tokio_util::task::AbortOnDropHandle;
 
 pub(crate) use self::addresses::PeerAddresses;
+pub(crate) use self::introduction::Introduction;
 pub(crate) use self::links::Links;
-pub(crate) use self::original::{Introduction, look_for_original};
+pub(crate) use self::original::look_for_original;
 use crate::standing::Heartbeat;
 use crate::{Config, Error, Inbox, Request};
 
@@ -71,6 +74,10 @@ struct Handshake {
 }
 
 impl Handshake {
+    fn question() -> Self {
+        Handshake { version: VERSION, purpose: Purpose::Ask, ..Handshake::default() }
+    }
+
     /// A server without a cluster accepts any.
     fn is_of(&self, cluster: u64) -> bool {
         cluster == 0 || self.cluster == cluster
@@ -105,15 +112,17 @@ pub(crate) async fn ask(own: &Config, address: &str, wish: BootstrapRequest) -> 
     };
     let greeting =
         Handshake { version: VERSION, id: own.node_id.clone(), cluster, attempt, purpose, ..Handshake::default() };
-    let asking = async {
-        let mut stream = connect(address, &greeting, &own.dialer).await?;
-        let mut bytes = Vec::new();
-        read_frame(&mut stream, &mut bytes, GREETING_MAX).await?;
-        Ok::<_, std::io::Error>(bytes)
-    };
-    let bytes = tokio::time::timeout(2 * CONNECT_WAIT, asking).await.map_err(|error| failed(&error))?;
-    let bytes = bytes.map_err(|error| failed(&error))?;
+    let asking = exchange(address, &greeting, &own.dialer);
+    let (_, bytes) = within(2 * CONNECT_WAIT, asking).await.map_err(|error| failed(&error))?;
     wire::msgpack::from_slice(&bytes).map_err(|error| failed(&error))
+}
+
+/// Sends a handshake on a new connection, and reads the first frame of the answer.
+async fn exchange(address: &str, greeting: &Handshake, dialer: &Dialer) -> std::io::Result<(BoxedStream, Vec<u8>)> {
+    let mut stream = connect(address, greeting, dialer).await?;
+    let mut bytes = Vec::new();
+    read_frame(&mut stream, &mut bytes, GREETING_MAX).await?;
+    Ok((stream, bytes))
 }
 
 /// Sends the replica's messages to its peers.

@@ -71,6 +71,9 @@ fn a_leader_behind_a_firewall_passes_its_writes_on_to_the_next_one() {
             other.node.block_rpc(&old.node.address().to_string());
         }
 
+        // This write enters its log, and only the next leader commits it.
+        old.process.put("/v1/kv/early?cas=0", "once").expect(200, "true");
+
         leading(&others);
         old.process.put("/v1/kv/a", "new").expect(200, "true");
         old.process.get("/v1/kv/a?raw").expect(200, "new");

@@ -5,40 +5,15 @@
 //!
 //! Invariants: a server gives up its vote only while it has no leader. The original must have a leader, and have caught up.
 
-use std::io;
 use std::sync::Weak;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
-use super::{CONNECT_WAIT, GREETING_MAX, Handshake, Purpose, VERSION, connect, read_frame, within};
+use super::Introduction;
 use crate::{Inbox, Request, Shared};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// It follows the bootstrap status in the answer to [`Purpose::Ask`]. Older releases send none.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(crate) struct Introduction {
-    #[serde(rename = "ID")]
-    id: String,
-    cluster: u64,
-    address: String,
-    is_current: bool,
-}
-
 impl Introduction {
-    pub(crate) fn of(shared: &Shared) -> Self {
-        let position = shared.position.borrow();
-        Introduction {
-            id: shared.config.node_id.clone(),
-            cluster: position.configuration.cluster,
-            address: shared.config.address.clone(),
-            is_current: position.leader.is_some() && shared.has_caught_up.load(Ordering::Acquire),
-        }
-    }
-
     /// The old address may lead to this very process, or to another server by now.
     fn is_original_of(&self, own: &Introduction) -> bool {
         self.is_current && self.id == own.id && self.cluster == own.cluster && self.address != own.address
@@ -47,7 +22,9 @@ impl Introduction {
 
 /// Runs until the server is dropped. It asks only while this server has no leader, and is listed at another address.
 pub(crate) async fn look_for_original(shared: Weak<Shared>, inbox: Inbox) {
-    loop {
+    let Some(mut position) = shared.upgrade().map(|shared| shared.position.subscribe()) else { return };
+
+    while position.wait_for(|position| position.leader.is_none()).await.is_ok() {
         tokio::time::sleep(INTERVAL).await;
         let Some(shared) = shared.upgrade() else { return };
         let Some(address) = other_address(&shared) else { continue };
@@ -56,7 +33,7 @@ pub(crate) async fn look_for_original(shared: Weak<Shared>, inbox: Inbox) {
         let dialer = shared.config.dialer.clone();
         drop(shared);
 
-        if within(CONNECT_WAIT, ask(&address, &dialer)).await.is_ok_and(|other| other.is_original_of(&own)) {
+        if Introduction::ask(&address, &dialer).await.is_ok_and(|other| other.is_original_of(&own)) {
             inbox.offer(Request::OriginalRuns { address });
         }
     }
@@ -69,23 +46,13 @@ fn other_address(shared: &Shared) -> Option<String> {
     (position.leader.is_none() && listed.address != shared.config.address).then(|| listed.address.clone())
 }
 
-async fn ask(address: &str, dialer: &net::rpc::Dialer) -> io::Result<Introduction> {
-    let question = Handshake { version: VERSION, purpose: Purpose::Ask, ..Handshake::default() };
-    let mut stream = connect(address, &question, dialer).await?;
-
-    let mut bytes = Vec::new();
-    read_frame(&mut stream, &mut bytes, GREETING_MAX).await?;
-    read_frame(&mut stream, &mut bytes, GREETING_MAX).await?;
-    wire::msgpack::from_slice(&bytes).map_err(io::Error::other)
-}
-
 #[cfg(test)]
 mod tests {
     use super::Introduction;
 
     #[test]
     fn only_another_current_process_with_our_identity_is_an_original() {
-        let own = Introduction { id: "a".into(), cluster: 7, address: "new".into(), is_current: false };
+        let own = Introduction { id: "a".into(), cluster: 7, address: "new".into(), ..Default::default() };
         let original = || Introduction { address: "old".into(), is_current: true, ..own.clone() };
         let answers = [
             original(),

@@ -6,7 +6,7 @@ use std::io::{self, ErrorKind};
 
 use replica::{Peer, number_of};
 
-use super::{CONNECT_WAIT, GREETING_MAX, Handshake, Purpose, RaftReceiver, VERSION, connect, read_frame, within};
+use super::{CONNECT_WAIT, Handshake, RaftReceiver, exchange, within};
 use crate::Request;
 
 impl RaftReceiver {
@@ -28,11 +28,6 @@ impl RaftReceiver {
     }
 
     async fn take_pulse(&self, address: &str) -> io::Result<()> {
-        let question = Handshake { version: VERSION, purpose: Purpose::Ask, ..Handshake::default() };
-        let asking = async {
-            let mut stream = connect(address, &question, &self.dialer).await?;
-            read_frame(&mut stream, &mut Vec::new(), GREETING_MAX).await
-        };
-        within(CONNECT_WAIT, asking).await
+        within(CONNECT_WAIT, exchange(address, &Handshake::question(), &self.dialer)).await.map(drop)
     }
 }

@@ -197,6 +197,7 @@ impl World {
                 return;
             }
         }
+        self.ask_for_term_end(at);
         for asked in asked {
             self.take(at, asked, local);
         }
@@ -232,6 +233,19 @@ impl World {
             self.answer(at, std::mem::take(&mut unpublished.turn.answers));
         }
         self.servers[at].unpublished = Some(unpublished);
+    }
+
+    /// A deposed leader asks the peers that it can reach.
+    fn ask_for_term_end(&mut self, at: usize) {
+        let Some(own) = self.servers[at].replica.as_ref().filter(|own| own.undecided_term().is_some()) else { return };
+        let reachable = (0..self.servers.len()).filter(|other| *other != at && !self.blocked.contains(&(at, *other)));
+        let peers = reachable.filter_map(|other| self.servers[other].replica.as_ref());
+        let peers = peers.filter(|peer| peer.configuration().cluster == own.configuration().cluster);
+        let ends: Vec<_> = peers.map(|peer| peer.stats().term_end).collect();
+
+        if let Some(own) = &mut self.servers[at].replica {
+            ends.into_iter().for_each(|end| own.learn_term_end(end));
+        }
     }
 
     /// Receives a snapshot: it is encoded, decoded, and written to disk before the replica gets it.
