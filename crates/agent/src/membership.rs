@@ -6,6 +6,7 @@
 //! Not here: what the members mean for the catalog and for raft, which the leader's tasks decide.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -16,6 +17,7 @@ use server::{ClusterView, Server};
 use state::Level;
 use tokio::task::JoinSet;
 
+use crate::absent::Absent;
 use crate::server_versions::runs_consul;
 
 /// Retry interval for a server that is not yet allowed to join.
@@ -32,9 +34,18 @@ pub(crate) struct Reporter {
     /// What servers outside of raft's configuration have answered, by node id, and when they were asked.
     admissions: BTreeMap<String, (Admission, Instant)>,
     asking: JoinSet<(String, Admission)>,
+    /// They are reported as failed while gossip does not know them.
+    absent: Absent,
 }
 
 impl Reporter {
+    pub(crate) fn set_absent(&mut self, absent: Absent) {
+        if self.absent != absent {
+            self.absent = absent;
+            self.told = None;
+        }
+    }
+
     /// Reports the members if they have changed. On the leader, also asks new servers whether they may join.
     pub(crate) fn report(&mut self, server: &Server, members: &Arc<Vec<Member>>, position: &ClusterView) {
         let is_migrating = position.stage.is_some();
@@ -76,6 +87,14 @@ impl Reporter {
         for member in translated.iter_mut().filter(|member| is_expelled(&member.id)) {
             member.status = Status::Left;
         }
+        for member in members.iter() {
+            self.absent.remove(&member.name);
+        }
+        // A server that is outside of the pool may be the one that is cut off.
+        if members.len() > 1 || position.configuration.voters() <= 1 {
+            translated.extend(self.absent.iter().map(|(name, address)| failed(name, address.ip())));
+        }
+
         // If this fails, it is repeated at the next call.
         if server.set_members(translated).is_ok() {
             self.told = Some(Arc::clone(members));
@@ -109,6 +128,11 @@ pub(crate) fn own_servers(members: &[Member], is_migrating: bool) -> impl Iterat
 pub(crate) fn supported_level(member: &Member, server: &consul::Server) -> Level {
     let untagged = if server.build >= consul::Version([2, 1, 0]) { Level::MESH } else { Level::FIRST };
     member.tag(consul::CURULE_LEVEL_TAG).parse().map_or(untagged, Level)
+}
+
+fn failed(name: &str, address: IpAddr) -> leader::Member {
+    let name = name.to_owned();
+    leader::Member { name, id: String::new(), address, version: String::new(), status: Status::Failed, server: None }
 }
 
 /// `None` for members that are not Consul agents.

@@ -58,6 +58,8 @@ struct Shared {
     kind: PoolKind,
     handle: Handle<Serf>,
     view: ArcSwap<Vec<Member>>,
+    /// The names and addresses of the members that were alive when this agent last ran. Its one reader takes them.
+    remembered: Mutex<BTreeMap<String, String>>,
     changed: Arc<Notify>,
     waiting: Arc<Mutex<PendingRequests>>,
     /// Until its one reader has taken it.
@@ -76,6 +78,15 @@ struct PendingRequests {
 }
 
 impl Pool {
+    /// The members from before the restart that are not in the pool. Only the first call finds any.
+    pub(super) fn take_missing(&self) -> Vec<(String, std::net::SocketAddr)> {
+        let mut remembered = std::mem::take(&mut *self.shared.remembered.lock());
+        for member in self.view().iter() {
+            remembered.remove(&member.name);
+        }
+        remembered.into_iter().filter_map(|(name, address)| Some((name, address.parse().ok()?))).collect()
+    }
+
     pub(super) fn primary_key(&self) -> Option<acl::Secret> {
         Some(acl::Secret::new(self.shared.envelope.load().keyring.as_ref()?.primary().to_base64()))
     }
@@ -168,6 +179,7 @@ impl Pool {
         let view = machine.members().cloned().collect();
         let (changed, waiting) = (Arc::new(Notify::new()), Arc::new(Mutex::new(PendingRequests::default())));
         let stop = CancellationToken::new();
+        let remembered = record.replayed().map(|replayed| replayed.alive).unwrap_or_default();
         let record = record.keep();
         let (kept, mut changes) = mpsc::channel(16);
         let (direct, direct_packets) = mpsc::channel(DIRECT_MAX);
@@ -235,6 +247,7 @@ impl Pool {
             kind: settings.kind,
             handle,
             view: ArcSwap::from_pointee(view),
+            remembered: Mutex::new(remembered),
             changed,
             waiting,
             direct_packets: Mutex::new(Some(direct_packets)),

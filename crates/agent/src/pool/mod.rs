@@ -337,6 +337,11 @@ impl Agent {
         Some(self.pool(false)?.view())
     }
 
+    /// The members of the LAN pool from before the restart that gossip has not mentioned since.
+    pub(crate) fn take_missing_members(&self) -> Vec<(String, SocketAddr)> {
+        self.pool(false).map(|lan| lan.take_missing()).unwrap_or_default()
+    }
+
     /// How many of the last 32 answered probes in the LAN pool needed more than their first ping.
     pub(crate) async fn late_probes(&self) -> Option<u32> {
         self.pool(false)?.late_probes().await

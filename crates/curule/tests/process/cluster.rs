@@ -77,6 +77,27 @@ fn all_servers_come_back_at_once() {
 }
 
 #[test]
+fn a_host_that_stays_off_after_a_cold_start_is_failed() {
+    let mut agents = Fixture::servers(1).clients(2).start_for_faults();
+    let mut homes = Vec::new();
+    for (_, process) in &agents {
+        process.signal(Signal::SIGSTOP);
+    }
+    for (home, process) in agents.drain(..) {
+        process.crash();
+        homes.push(home);
+    }
+
+    let server = homes[0].start_alone();
+    let returning = homes.remove(1).flag(format!("-retry-join={}", lan(&server)));
+    let _client = returning.start_alone();
+
+    let status = |node: &str| server.get(format!("/v1/health/node/{node}")).json()[0]["Status"].take();
+    wait_until("c2 is failed", || status("c2") == "critical");
+    assert_eq!(status("c1"), "passing");
+}
+
+#[test]
 fn a_fourth_server_gets_its_vote_and_leaves_again() {
     let mut servers = Fixture::servers(3).start_for_faults();
     let leader = leading(&servers);
