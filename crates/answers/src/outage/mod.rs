@@ -35,8 +35,8 @@ pub(crate) struct Outage {
     probes: reach::Probes,
     /// Until then, a leader that has just returned may still take running nodes for failed.
     unsettled_until: Duration,
-    /// When an answer of the servers has last needed a correction.
-    corrected_at: Duration,
+    /// Answers of the servers have needed corrections, so those go on until then.
+    needed_until: Duration,
     /// Each running correction has a copy.
     pub sightings: Arc<Sightings>,
     /// The entries that are being corrected, and their readers.

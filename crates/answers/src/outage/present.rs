@@ -92,7 +92,7 @@ impl Answers {
         answer.found.meta.known_leader &= reader.read.allows_stale() || !view.is_corrected;
 
         if view.is_corrected && basis.kept.is_none() {
-            self.outage.corrected_at = self.now.time;
+            self.outage.note_correction(view.revives, self.now.time);
         }
 
         let nodes = Arc::clone(&view.nodes);

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Sightings;
+use super::{Outage, Sightings};
 use crate::file::Urgency;
 use crate::reader::{Event, PATIENCE};
 use crate::timers::Timer;
@@ -19,7 +19,7 @@ const ELECTION_MAX: Duration = Duration::from_secs(2);
 const RECOVERY: Duration = Duration::from_secs(15);
 /// The same if a node has failed. A restarted leader waits a minute before it removes the nodes that it does not know.
 const LONG_RECOVERY: Duration = Duration::from_secs(90);
-/// The corrections end after this time, even if the catalog is still wrong.
+/// The corrections end after this time, unless the catalog still takes running nodes for failed.
 const RECOVERY_MAX: Duration = Duration::from_secs(600);
 /// The time for gossip to tell a leader which nodes have outlived a partition.
 const SETTLING: Duration = Duration::from_secs(5);
@@ -66,6 +66,15 @@ pub(super) struct Probes {
     has_slow_read: bool,
     /// The server that was last doubted because of a slow read, and when.
     doubted: Option<(SocketAddr, Duration)>,
+}
+
+impl Outage {
+    /// While the servers cannot reach a node, they declare it failed about once a minute. That lasts as long as the partition.
+    pub(super) fn note_correction(&mut self, revives: bool, now: Duration) {
+        let until =
+            if revives { now + LONG_RECOVERY } else { (now + RECOVERY).min(self.unsettled_until + RECOVERY_MAX) };
+        self.needed_until = self.needed_until.max(until);
+    }
 }
 
 impl Answers {
@@ -167,7 +176,7 @@ impl Answers {
 
     pub(crate) fn hear(&mut self, heard: Heard) {
         let now = self.now.time;
-        let needed_until = (self.outage.corrected_at + RECOVERY).min(self.outage.unsettled_until + RECOVERY_MAX);
+        let needed_until = self.outage.needed_until;
         let reach = match (heard, self.outage.reach) {
             (Heard::Nothing, _) => Reach::Lost,
             (Heard::NoLeader, same @ Reach::Leaderless(_)) => same,

@@ -174,6 +174,12 @@ impl Sightings {
         (is_near && row.checks.iter().any(|check| check.check_id == SERF_HEALTH)).then(|| row.node.node.to_lowercase())
     }
 
+    /// Whether the catalog has the node of this instance as failed, although gossip sees it alive.
+    pub(super) fn revives(&self, node: &str, row: &CheckServiceNode) -> bool {
+        self.nodes.get(node).is_some_and(|sighting| sighting.presence == Some(Presence::Alive))
+            && row.checks.iter().any(|check| check.check_id == SERF_HEALTH && check.status == CRITICAL)
+    }
+
     /// `None` if the instance is gone. Its fate is unknown if its agent is away, or has no result for it.
     pub(super) fn correct(
         &self,

@@ -43,6 +43,8 @@ pub struct View {
     /// A hash of its instances.
     pub(super) content: u64,
     pub(super) is_corrected: bool,
+    /// The catalog takes one of its running nodes for failed.
+    pub(super) revives: bool,
     /// It would lack instances, and have none that serves. The response is then left as it was.
     pub(super) is_void: bool,
     /// The response has an instance that serves.
@@ -62,6 +64,7 @@ impl Job {
             last_resort: None,
             content: 0,
             is_corrected: false,
+            revives: false,
             is_void: false,
             serves: false,
         });
@@ -83,6 +86,7 @@ impl Job {
             filter = query.health_filter_type;
         }
         view.nodes = rows.iter().filter_map(|row| self.node_of(row)).collect();
+        view.revives = rows.iter().any(|row| self.node_of(row).is_some_and(|node| self.sightings.revives(&node, row)));
 
         let changed = self.filter_of_changed(filter, &fields)?;
         let mut corrected = self.correct(&rows, filter, changed, true);

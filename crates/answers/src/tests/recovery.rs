@@ -82,21 +82,18 @@ impl Rig {
 #[test]
 fn a_running_node_stays_listed_while_the_servers_take_it_for_failed() {
     let mut rig = Rig::recovering();
-    let listed: Vec<_> = (0..70)
-        .map(|_| {
-            rig.probe_after(10);
-            rig.passing(CRITICAL)
-        })
-        .collect();
-
-    assert_eq!(listed, [[1; 60].as_slice(), &[0; 10]].concat(), "the corrections end after ten minutes");
+    for step in 0..180 {
+        rig.probe_after(10);
+        let status = if step % 6 == 0 { CRITICAL } else { PASSING };
+        assert_eq!(rig.passing(status), 1, "after {} s", 10 * step);
+    }
 }
 
 #[test]
 fn corrections_end_when_the_catalog_has_caught_up() {
     let mut rig = Rig::recovering();
-    let corrects = [CRITICAL, PASSING, PASSING].map(|status| {
-        rig.probe_after(10);
+    let corrects = [(10, CRITICAL), (80, PASSING), (20, PASSING)].map(|(seconds, status)| {
+        rig.probe_after(seconds);
         assert_eq!(rig.passing(status), 1);
         rig.answers.corrects()
     });
