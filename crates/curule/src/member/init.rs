@@ -5,7 +5,9 @@
 
 #![expect(clippy::disallowed_methods, reason = "runs in the command line")]
 
+use std::collections::BTreeSet;
 use std::fs;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use agent::member::{Files, Stored};
@@ -21,6 +23,10 @@ use super::place::{FLAGS, Part, Place, block_on, failed};
 
 /// Shorter certificates would keep the leader busy with renewals.
 const CERTIFICATE_SECONDS_MIN: u64 = 20;
+/// The file in `identity/` that names the backup from which this server was made.
+const RESTORED: &str = "restored";
+/// The command that brings client agents back names at most this many. Each passes the news on to those that it knows.
+const ADDRESSES_MAX: usize = 16;
 
 const OWN_FLAGS: &[Flag] = &[
     Flag::new("token-out", Kind::Text, "The new file for the management token. It is the one secret to keep."),
@@ -59,13 +65,11 @@ fn init(invocation: &mut Invocation<'_>) -> Result<(), String> {
 
     let draft = Draft(place.files().dir.join("draft"));
     let mut report = String::new();
+    let clients = backup.as_ref().map(client_addresses).unwrap_or_default();
     match place.files().stored()?.or(draft.files().stored()?) {
         Some(Stored { grant, .. }) => {
             super::check(&place.runtime, &place.node_id, &grant)?;
-            if backup.is_some() && !draft.0.exists() {
-                return Err("this host is a member already. A restore needs an empty data directory".to_owned());
-            }
-            report += "This host is a server of a cluster already. Its settings stay, and no token was made.\n";
+            report += describe_existing(backup.as_ref(), &[&place.files().dir, &draft.0])?;
         }
         None => report = block_on(write_draft(invocation, &place, &draft, backup))?,
     }
@@ -79,7 +83,37 @@ fn init(invocation: &mut Invocation<'_>) -> Result<(), String> {
         "{report}Start the server:\n\n    {start}\n\nThen invite each further host:\n\n    {invite} -server\n    {invite} \
          -service=NAME"
     ));
+    if !clients.is_empty() {
+        invocation.io.say(format_args!(
+            "\nKeep the old servers off, and call the client agents that still run:\n\n    {name} join -token-file={token_file} {}",
+            clients.join(" ")
+        ));
+    }
     Ok(())
+}
+
+/// A restore may be repeated, but only with the same backup.
+fn describe_existing(backup: Option<&State>, dirs: &[&Path]) -> Result<&'static str, String> {
+    let Some(name) = backup.map(name_of) else {
+        return Ok("This host is a server of a cluster already. Its settings stay, and no token was made.\n");
+    };
+
+    if dirs.iter().any(|dir| fs::read_to_string(dir.join(RESTORED)).is_ok_and(|restored| restored == name)) {
+        Ok("This server was made from that backup already. Nothing was restored now, and later writes stay.\n")
+    } else {
+        Err("this host is a member already. A restore needs an empty data directory".to_owned())
+    }
+}
+
+fn name_of(backup: &State) -> String {
+    format!("{} {}\n", backup.authority().map_or("", |authority| &authority.cluster), backup.applied().0)
+}
+
+fn client_addresses(backup: &State) -> Vec<String> {
+    let nodes = backup.members().filter(|it| !it.is_server).filter_map(|member| backup.node_by_name(&member.name));
+    let addresses: BTreeSet<IpAddr> = nodes.filter_map(|node| node.address.parse().ok()).collect();
+
+    addresses.iter().take(ADDRESSES_MAX).map(IpAddr::to_string).collect()
 }
 
 fn read_backup(invocation: &Invocation<'_>, path: &str) -> Result<State, String> {
@@ -118,6 +152,7 @@ async fn write_draft(
     let host = super::host(&place.runtime, &place.node_id, None).applicant;
     let address = host.addresses.rpc.clone();
     let mut report = backup.as_ref().map(describe_backup).unwrap_or_default();
+    let source = backup.as_ref().map(name_of);
 
     let founding = Founding { key: own.clone(), host, tokens: [new_token_ids(), new_token_ids()], management, now };
     let state = found(backup.unwrap_or_else(|| State::new(Limits::default())), authority, founding);
@@ -127,6 +162,9 @@ async fn write_draft(
 
     place.store_node_id()?;
     draft.begin()?;
+    if let Some(source) = source {
+        cli::file::replace(&draft.0.join(RESTORED), source.as_bytes(), 0o600)?;
+    }
     if let Some(path) = token_file {
         cli::file::replace(&path, token.as_bytes(), 0o600)?;
         report += &format!("The management token is in {}. It is the one secret to keep.\n", path.display());
@@ -193,6 +231,11 @@ impl Draft {
         if raft.exists() {
             fs::remove_dir_all(&raft).map_err(|error| failed("remove", &raft, &error))?;
         }
+
+        let restored = self.0.join(RESTORED);
+        if restored.exists() {
+            fs::remove_file(&restored).map_err(|error| failed("remove", &restored, &error))?;
+        }
         platform::files::create_private_dirs(&self.0).map_err(|error| failed("mkdir", &self.0, &error))
     }
 
@@ -204,6 +247,12 @@ impl Draft {
         if raft.exists() {
             let moved = fs::rename(&raft, data_dir.join("raft")).and_then(|()| platform::files::sync(data_dir));
             moved.map_err(|error| failed("rename", &raft, &error))?;
+        }
+
+        let restored = self.0.join(RESTORED);
+        if restored.exists() {
+            fs::rename(&restored, place.files().dir.join(RESTORED))
+                .map_err(|error| failed("rename", &restored, &error))?;
         }
         if place.files().stored()?.is_none() {
             place.files().write_stored(&stored)?;

@@ -321,6 +321,8 @@ fn a_backup_restores_onto_a_new_machine_and_client_agents_follow() {
     let (_later_host, later) = founder.add("c2", &["-service=db"]);
     founder.order(&["snapshot", "restore", &backup]).unwrap();
     assert_eq!(register(&later, "db"), 200);
+    let newer = format!("{backup}.newer");
+    founder.order(&["snapshot", "save", &newer]).unwrap();
 
     dead.crash();
     wait_until("c1 knows that c3 is dead", || {
@@ -331,6 +333,10 @@ fn a_backup_restores_onto_a_new_machine_and_client_agents_follow() {
     let machine = Host { http: founder.host.http, ..Host::new("s9") };
     fs::copy(founder.host.etc().join("own.hcl"), machine.etc().join("own.hcl")).unwrap();
     let restored = Founder::new(machine, &["-restore", &backup]);
+
+    let repeated = restored.host.set_up("init", &["-restore", &backup]).unwrap();
+    assert!(repeated.contains("Nothing was restored now") && repeated.ends_with("=FILE 127.0.0.1"), "{repeated}");
+    assert_refused(restored.host.set_up("init", &["-restore", &newer]), "needs an empty data directory");
 
     let dead = restored.member(&restored.agent, "c3").unwrap();
     assert_eq!(dead["Running"], false, "the backup's catalog has it as running");
