@@ -218,6 +218,8 @@ pub struct LeaderFacts {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Members {
+    /// The listed servers, whether they run or not.
+    pub servers: usize,
     /// How many run without having renewed their certificates in time, and some that the caller may read.
     pub overdue: usize,
     pub overdue_names: Vec<String>,

@@ -108,6 +108,17 @@ fn a_removed_server_is_still_missed() {
 }
 
 #[test]
+fn the_last_voter_of_a_managed_cluster_misses_the_others() {
+    let report = check("too_few_servers", |facts| {
+        facts.servers.truncate(1);
+        facts.servers[0].expected_servers = 0;
+        server(facts, 1).peers.truncate(1);
+        leader(facts).members.servers = 3;
+    });
+    assert_eq!(report.findings[0].cause, "the cluster has 3 servers as members, but only one of them votes");
+}
+
+#[test]
 fn a_missing_leader_has_one_of_several_causes() {
     check("no_leader", depose);
     let lost = check("quorum_lost server_down@s2 server_down@s3", |facts| {

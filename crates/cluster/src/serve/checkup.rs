@@ -181,6 +181,7 @@ fn member_facts(state: &State, may: &dyn Authorizer) -> facts::Members {
     let readable = overdue.iter().filter(|member| may.allows(Need::read(Resource::Node(&member.name))));
 
     facts::Members {
+        servers: state.members().filter(|member| member.is_server).count(),
         overdue: overdue.len(),
         overdue_names: readable.take(NAMES_MAX).map(|member| member.name.clone()).collect(),
         ending_groups: state.groups_ending(now).into_iter().collect(),

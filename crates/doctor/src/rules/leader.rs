@@ -54,7 +54,7 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
     check_members(&leader.members, report);
 }
 
-fn check_members(Members { overdue, overdue_names, ending_groups }: &Members, report: &mut Report) {
+fn check_members(Members { overdue, overdue_names, ending_groups, .. }: &Members, report: &mut Report) {
     if *overdue > 0 {
         let names =
             if overdue_names.is_empty() { String::new() } else { format!(", such as {}", overdue_names.join(", ")) };

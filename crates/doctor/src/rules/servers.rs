@@ -85,11 +85,15 @@ fn check_leaders(facts: &Facts, report: &mut Report) {
 fn check_size(facts: &Facts, voters: usize, report: &mut Report) {
     let alive = facts.servers.iter().filter(|server| server.gossip == Gossip::Alive);
     let expected = alive.map(|server| server.expected_servers).max().unwrap_or(0);
+    let leaders = facts.servers.iter().filter_map(|server| server.facts()?.leader.as_ref());
+    let listed = leaders.map(|leader| leader.members.servers).max().unwrap_or(0);
+
     let mut cause = match voters {
         _ if facts.is_migrating() => return,
         // Only a server without data has told its configuration.
         0 => return,
         2 => "there are 2 voters, so the failure of either stops the cluster".to_owned(),
+        1 if listed > 1 => format!("the cluster has {listed} servers as members, but only one of them votes"),
         _ if voters < expected => format!("bootstrap_expect is {expected}, but the number of voters is {voters}"),
         _ => return,
     };
