@@ -30,6 +30,7 @@ pub(crate) const COMMANDS: &[Command] = &[Command {
 
 /// The exit code if clients get no instance.
 const NONE: i32 = 2;
+const OUTPUT_CHARS_MAX: usize = 200;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -38,6 +39,15 @@ struct Explained {
     service: Service,
     returned: bool,
     reasons: Vec<String>,
+    checks: Option<Vec<Check>>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Check {
+    name: String,
+    status: String,
+    output: String,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -85,7 +95,7 @@ fn explain(invocation: &mut Invocation<'_>) -> Exit {
     let rows: Vec<Explained> =
         invocation.ask(request, ERROR_PREFIX)?.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
     if is_json {
-        let shown = rows.iter().map(|Explained { node, service, returned, reasons }| Instance {
+        let shown = rows.iter().map(|Explained { node, service, returned, reasons, .. }| Instance {
             id: &service.id,
             node: &node.node,
             returned: *returned,
@@ -99,8 +109,18 @@ fn explain(invocation: &mut Invocation<'_>) -> Exit {
         invocation.io.complain("If the servers have refused a registration, the log of that host's agent says so.");
     } else {
         invocation.io.say(table(&rows));
+        rows.iter().flat_map(outputs).for_each(|line| invocation.io.complain(line));
     }
     Ok(if rows.iter().any(|row| row.returned) { 0 } else { NONE })
+}
+
+/// What the failing checks of an instance say. It goes to the error output, because scripts may read the table.
+fn outputs(row: &Explained) -> impl Iterator<Item = String> {
+    let failing = row.checks.iter().flatten().filter(|check| check.status != "passing" && !check.output.is_empty());
+    failing.map(|check| {
+        let start: String = check.output.trim().chars().take(OUTPUT_CHARS_MAX).collect();
+        format!("{}: {} says {}", row.service.id, go::quote(&check.name), go::quote(&start))
+    })
 }
 
 fn table(rows: &[Explained]) -> String {
@@ -121,7 +141,8 @@ mod tests {
         let agent = FakeAgent::new(|asked| match asked.parameter("tag") {
             Some("v2") => Reply::ok(
                 r#"[{"Node":{"Node":"n1"},"Service":{"ID":"web-1"},"Returned":true,"Reasons":["all its checks pass"]},
-                {"Node":{"Node":"n2"},"Service":{"ID":"web-2"},"Returned":false,"Reasons":["a","b"]}]"#,
+                {"Node":{"Node":"n2"},"Service":{"ID":"web-2"},"Returned":false,"Reasons":["a","b"],"Checks":[
+                {"Name":"up","Status":"passing","Output":"ok"},{"Name":"http","Status":"critical","Output":"no\nway"}]}]"#,
             ),
             Some("v3") => Reply::ok(
                 r#"[{"Node":{"Node":"n1"},"Service":{"ID":"web-1"},"Returned":false,"Reasons":["it does not have the tag"]}]"#,
@@ -132,6 +153,7 @@ mod tests {
         let expect = "Instance  Node  Returned  Why\nweb-1     n1    yes       all its checks pass\nweb-2     n2    no        \
                       a; b\n";
         assert_eq!((found.code, found.out.as_str()), (0, expect));
+        assert_eq!(found.err, "web-2: \"http\" says \"no\\nway\"\n");
         let json = agent.run(&["catalog", "explain", "-all", "-tag=v3", "-format=json", "web"]);
         let expect = "[\n    {\n        \"ID\": \"web-1\",\n        \"Node\": \"n1\",\n        \"Returned\": false,\n        \
                       \"Reasons\": [\n            \"it does not have the tag\"\n        ]\n    }\n]\n";
