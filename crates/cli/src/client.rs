@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use go::flags::{Flag, Kind, Parsed};
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderMap, HeaderValue, LOCATION, PROXY_AUTHORIZATION};
 use http::{Method, StatusCode, Uri};
@@ -472,6 +473,8 @@ impl fmt::Display for Failure {
 impl std::error::Error for Failure {}
 
 type Sender = SendRequest<RequestBody>;
+/// A response, its connection, and how errors name the request.
+type Exchange = (http::Response<Incoming>, Sender, String);
 
 /// A client for one agent. Cheap to clone; clones share at most one idle connection.
 #[derive(Clone, Debug)]
@@ -529,46 +532,50 @@ impl Client {
     }
 
     /// Sends a request and follows redirects. A status that the request does not accept is an error.
-    async fn send(&self, request: Request) -> Result<(http::Response<Incoming>, Sender, String), Failure> {
-        let mut path = self.path_and_query(&request);
-        let (missing_is_fine, unwell_is_fine) = (request.missing_is_fine, request.unwell_is_fine);
-        let mut method = request.method;
-        let (mut whole, mut stream) = match request.body {
-            Body::Whole(bytes) => (bytes, None),
-            Body::Stream(body) => (Bytes::new(), Some(body)),
-        };
-        let can_repeat = stream.is_none();
-        let mut redirects = 0;
-        loop {
-            let scheme = if self.settings.encrypted { "https" } else { "http" };
-            let verb = format!("{}{}", &method.as_str()[..1], method.as_str()[1..].to_ascii_lowercase());
-            let subject = format!("{verb} {}", go::quote(&format!("{scheme}://{}{path}", self.host())));
-            let body = stream
-                .take()
-                .unwrap_or_else(|| Full::new(whole.clone()).map_err(|never| match never {}).boxed_unsync());
-            let built = self.build(method.clone(), &path, request.content_type, body);
-            let built = built.map_err(|error| Failure::Transport(format!("{subject}: {error}")))?;
-            let exchanged = self.exchange(built).await;
-            let (response, sender) = exchanged.map_err(|text| Failure::Transport(format!("{subject}: {text}")))?;
-            let status = response.status();
-            let is_fine = status == StatusCode::OK
-                || (missing_is_fine && status == StatusCode::NOT_FOUND)
-                || (unwell_is_fine && status == StatusCode::TOO_MANY_REQUESTS);
-            if is_fine {
-                return Ok((response, sender, subject));
-            }
-            if let Some(elsewhere) = self.elsewhere(&response).filter(|_| can_repeat && redirects < REDIRECTS_MAX) {
-                if !matches!(status, StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT) {
-                    (method, whole) = (Method::GET, Bytes::new());
+    #[inline(never)]
+    fn send(&self, request: Request) -> BoxFuture<'_, Result<Exchange, Failure>> {
+        Box::pin(async move {
+            let mut path = self.path_and_query(&request);
+            let (missing_is_fine, unwell_is_fine) = (request.missing_is_fine, request.unwell_is_fine);
+            let mut method = request.method;
+            let (mut whole, mut stream) = match request.body {
+                Body::Whole(bytes) => (bytes, None),
+                Body::Stream(body) => (Bytes::new(), Some(body)),
+            };
+            let can_repeat = stream.is_none();
+            let mut redirects = 0;
+            loop {
+                let scheme = if self.settings.encrypted { "https" } else { "http" };
+                let verb = format!("{}{}", &method.as_str()[..1], method.as_str()[1..].to_ascii_lowercase());
+                let subject = format!("{verb} {}", go::quote(&format!("{scheme}://{}{path}", self.host())));
+                let body = stream
+                    .take()
+                    .unwrap_or_else(|| Full::new(whole.clone()).map_err(|never| match never {}).boxed_unsync());
+                let built = self.build(method.clone(), &path, request.content_type, body);
+                let built = built.map_err(|error| Failure::Transport(format!("{subject}: {error}")))?;
+                let exchanged = self.exchange(built).await;
+                let (response, sender) = exchanged.map_err(|text| Failure::Transport(format!("{subject}: {text}")))?;
+                let status = response.status();
+                let is_fine = status == StatusCode::OK
+                    || (missing_is_fine && status == StatusCode::NOT_FOUND)
+                    || (unwell_is_fine && status == StatusCode::TOO_MANY_REQUESTS);
+                if is_fine {
+                    return Ok((response, sender, subject));
                 }
-                path = elsewhere;
-                redirects += 1;
-                continue;
+                if let Some(elsewhere) = self.elsewhere(&response).filter(|_| can_repeat && redirects < REDIRECTS_MAX) {
+                    if !matches!(status, StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT) {
+                        (method, whole) = (Method::GET, Bytes::new());
+                    }
+                    path = elsewhere;
+                    redirects += 1;
+                    continue;
+                }
+                let body = Limited::new(response.into_body(), ERROR_BYTES_MAX).collect().await;
+                let body =
+                    body.map(|body| String::from_utf8_lossy(&body.to_bytes()).trim().to_owned()).unwrap_or_default();
+                return Err(Failure::Status { code: status.as_u16(), body });
             }
-            let body = Limited::new(response.into_body(), ERROR_BYTES_MAX).collect().await;
-            let body = body.map(|body| String::from_utf8_lossy(&body.to_bytes()).trim().to_owned()).unwrap_or_default();
-            return Err(Failure::Status { code: status.as_u16(), body });
-        }
+        })
     }
 
     /// The path that a redirect leads to; `None` if it leads to another host, which would get our token.

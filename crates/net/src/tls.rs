@@ -27,6 +27,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use connector::Connector;
+use futures_util::future::BoxFuture;
 use p521::P521;
 use rustls::SupportedProtocolVersion;
 use rustls::client::ResolvesClientCert;
@@ -346,25 +347,33 @@ impl ClientConfig {
     }
 
     /// Performs the TLS handshake on a new connection. `host` is the dialled host, without port or brackets.
-    pub async fn connect(&self, stream: Stream, host: &str, timeout: Option<Duration>) -> Result<Stream, TlsError> {
-        // An address's zone has a meaning on this machine only.
-        let host = host.split_once('%').map_or(host, |(address, _)| address);
-        let expected = self.server_name.as_deref().unwrap_or(host);
-        let socket = Socket::from(stream);
-        let handshake = async {
-            let connector = self.rustls().await.map_err(|error| TlsError::Io(error.to_string()))?;
-            connector
-                .offering(self.protocols)
-                .connect(expected, socket)
-                .into_fallible()
-                .await
-                .map_err(|(error, socket)| TlsError::from_handshake(&error, socket.first_bytes()))
-        };
-        let shaken = match timeout {
-            Some(limit) => tokio::time::timeout(limit, handshake).await.map_err(|_| TlsError::Timeout)?,
-            None => handshake.await,
-        };
-        Ok(Stream::Tls(Box::new(shaken?)))
+    #[inline(never)]
+    pub fn connect<'a>(
+        &'a self,
+        stream: Stream,
+        host: &'a str,
+        timeout: Option<Duration>,
+    ) -> BoxFuture<'a, Result<Stream, TlsError>> {
+        Box::pin(async move {
+            // An address's zone has a meaning on this machine only.
+            let host = host.split_once('%').map_or(host, |(address, _)| address);
+            let expected = self.server_name.as_deref().unwrap_or(host);
+            let socket = Socket::from(stream);
+            let handshake = async {
+                let connector = self.rustls().await.map_err(|error| TlsError::Io(error.to_string()))?;
+                connector
+                    .offering(self.protocols)
+                    .connect(expected, socket)
+                    .into_fallible()
+                    .await
+                    .map_err(|(error, socket)| TlsError::from_handshake(&error, socket.first_bytes()))
+            };
+            let shaken = match timeout {
+                Some(limit) => tokio::time::timeout(limit, handshake).await.map_err(|_| TlsError::Timeout)?,
+                None => handshake.await,
+            };
+            Ok(Stream::Tls(Box::new(shaken?)))
+        })
     }
 
     async fn rustls(&self) -> Result<Connector, SettingsError> {

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
 use futures_util::StreamExt as _;
+use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use replica::restore::{self, ARCHIVE_MAX, PAUSE_MAX_NS};
 use state::{Level, Outcome};
@@ -30,20 +31,23 @@ const AHEAD: usize = 4;
 
 impl Server {
     /// Replaces the current state with an archive. The new state is durable when this returns.
-    pub async fn restore_snapshot(&self, archive: Upload<'_>) -> Result<(), Error> {
-        if self.stage().is_some() {
-            return Err(refused(
-                "a snapshot cannot be restored while Curule leads a migration. Finish it or roll it back first",
-            ));
-        }
-        metrics::counter!("consul.raft.restore").increment(1);
-        let _timer = net::meter::Timer::start(metrics::histogram!("consul.raft.restoreUserSnapshot"));
-        match self.require_level(Level::REPAIR).await {
-            Ok(()) => self.restore_as_stream(archive).await,
-            Err(Error::Refused(remedy)) if self.has_peers() => self.restore_whole(archive, &remedy).await,
-            Err(Error::Refused(_)) => self.restore_alone(archive).await,
-            Err(error) => Err(error),
-        }
+    #[inline(never)]
+    pub fn restore_snapshot<'a>(&'a self, archive: Upload<'a>) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            if self.stage().is_some() {
+                return Err(refused(
+                    "a snapshot cannot be restored while Curule leads a migration. Finish it or roll it back first",
+                ));
+            }
+            metrics::counter!("consul.raft.restore").increment(1);
+            let _timer = net::meter::Timer::start(metrics::histogram!("consul.raft.restoreUserSnapshot"));
+            match self.require_level(Level::REPAIR).await {
+                Ok(()) => self.restore_as_stream(archive).await,
+                Err(Error::Refused(remedy)) if self.has_peers() => self.restore_whole(archive, &remedy).await,
+                Err(Error::Refused(_)) => self.restore_alone(archive).await,
+                Err(error) => Err(error),
+            }
+        })
     }
 
     async fn restore_as_stream(&self, archive: Upload<'_>) -> Result<(), Error> {

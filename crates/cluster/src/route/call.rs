@@ -259,7 +259,7 @@ impl Path<'_> {
             attempt.await
         };
         let watched = own.filter(|_| route.is_urgent);
-        let silence = watched.map(|servers| servers.until_silent(&route.client, address).boxed());
+        let silence = watched.map(|servers| servers.until_silent(&route.client, address));
 
         let deposed = self.deposed(router, address, route);
 
@@ -290,7 +290,7 @@ impl Path<'_> {
     fn deposed<'a>(&'a self, router: &'a Router, address: SocketAddr, route: &'a Route) -> Option<BoxFuture<'a, ()>> {
         let Plan { blocks, is_repeatable, .. } = router.plan();
         match self {
-            Path::Client(servers) if blocks.is_zero() => Some(servers.until_deposed(&route.client, address).boxed()),
+            Path::Client(servers) if blocks.is_zero() => Some(servers.until_deposed(&route.client, address)),
             Path::Server(server) if !is_repeatable && !server.relays() => {
                 let replaced = until(server.position(), move || router.is_lost(server.view(), address));
                 Some(server.parts.pings.until_silent(&route.client, address, replaced).boxed())

@@ -12,7 +12,7 @@ use acl::{Authorizer, Need, Resource, Secret};
 use ca::Certificate;
 use doctor::Unchecked;
 use doctor::facts::{self, Datacenter, Follower, Gateways, LeaderFacts};
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use serde::de::DeserializeOwned;
 use server::wall_clock;
 use state::acl::Resolved;
@@ -103,31 +103,38 @@ impl Cluster {
 
 impl Features {
     /// Names are left out if `may` cannot read them. Unless `calls_out`, only gossip judges other datacenters.
-    pub async fn leader_facts(&self, may: &dyn Authorizer, calls_out: bool) -> (LeaderFacts, Option<Unchecked>) {
-        let datacenters =
-            self.server.datacenters().names().into_iter().map(|name| self.datacenter_facts(name, calls_out));
-        let (followers, datacenters) = tokio::join!(self.follower_facts(), join_all(datacenters));
-        let unchecked = followers.as_ref().err().map(|reason| Unchecked {
-            subject: "the logs and states of the followers".to_owned(),
-            reason: reason.clone(),
-            ..Unchecked::default()
-        });
-        let (state, mut replications) = (self.server.state(), self.replicator.status.facts());
-        replications.extend(self.mirrors.mirror_facts());
-        let facts = LeaderFacts {
-            level: state.level().0,
-            followers: followers.unwrap_or_default(),
-            certificates: stored_certificates(&state, may),
-            backups: self.backups.backup_facts(),
-            replications,
-            datacenters,
-            peerings: self.peerings.peering_facts(&state, may.allows(Need::read(Resource::Peering))),
-            gateways: self.gateway_facts(&state),
-            unattended_checks: self.external.unattended_checks(may).await,
-            unsynced_agents: self.unsynced.unsynced_agents(may),
-            members: member_facts(&state, may),
-        };
-        (facts, unchecked)
+    #[inline(never)]
+    pub fn leader_facts<'a>(
+        &'a self,
+        may: &'a dyn Authorizer,
+        calls_out: bool,
+    ) -> BoxFuture<'a, (LeaderFacts, Option<Unchecked>)> {
+        Box::pin(async move {
+            let datacenters =
+                self.server.datacenters().names().into_iter().map(|name| self.datacenter_facts(name, calls_out));
+            let (followers, datacenters) = tokio::join!(self.follower_facts(), join_all(datacenters));
+            let unchecked = followers.as_ref().err().map(|reason| Unchecked {
+                subject: "the logs and states of the followers".to_owned(),
+                reason: reason.clone(),
+                ..Unchecked::default()
+            });
+            let (state, mut replications) = (self.server.state(), self.replicator.status.facts());
+            replications.extend(self.mirrors.mirror_facts());
+            let facts = LeaderFacts {
+                level: state.level().0,
+                followers: followers.unwrap_or_default(),
+                certificates: stored_certificates(&state, may),
+                backups: self.backups.backup_facts(),
+                replications,
+                datacenters,
+                peerings: self.peerings.peering_facts(&state, may.allows(Need::read(Resource::Peering))),
+                gateways: self.gateway_facts(&state),
+                unattended_checks: self.external.unattended_checks(may).await,
+                unsynced_agents: self.unsynced.unsynced_agents(may),
+                members: member_facts(&state, may),
+            };
+            (facts, unchecked)
+        })
     }
 
     async fn follower_facts(&self) -> Result<Vec<Follower>, String> {

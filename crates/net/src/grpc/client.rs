@@ -1,6 +1,7 @@
 //! gRPC calls on a connection that the caller has opened.
 
 use futures_util::Stream;
+use futures_util::future::BoxFuture;
 use http::Uri;
 use http::uri::PathAndQuery;
 use http_body_util::BodyExt as _;
@@ -25,16 +26,19 @@ const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 pub struct Channel(SendRequest<Body>);
 
 impl Channel {
-    pub async fn open(stream: BoxedStream) -> Result<Channel, Status> {
-        let KeepAlive { interval, timeout } = KeepAlive::DEFAULT;
-        let mut http = Builder::new(TokioExecutor::new());
-        http.timer(TokioTimer::new()).keep_alive_interval(interval).keep_alive_timeout(timeout);
-        http.initial_connection_window_size(CONNECTION_WINDOW_BYTES);
-        let (sender, connection) =
-            http.handshake(TokioIo::new(stream)).await.map_err(|error| Status::unavailable(error.to_string()))?;
-        // The calls report its errors.
-        tokio::spawn(connection);
-        Ok(Channel(sender))
+    #[inline(never)]
+    pub fn open(stream: BoxedStream) -> BoxFuture<'static, Result<Channel, Status>> {
+        Box::pin(async move {
+            let KeepAlive { interval, timeout } = KeepAlive::DEFAULT;
+            let mut http = Builder::new(TokioExecutor::new());
+            http.timer(TokioTimer::new()).keep_alive_interval(interval).keep_alive_timeout(timeout);
+            http.initial_connection_window_size(CONNECTION_WINDOW_BYTES);
+            let (sender, connection) =
+                http.handshake(TokioIo::new(stream)).await.map_err(|error| Status::unavailable(error.to_string()))?;
+            // The calls report its errors.
+            tokio::spawn(connection);
+            Ok(Channel(sender))
+        })
     }
 
     #[must_use]

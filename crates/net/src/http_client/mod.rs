@@ -15,6 +15,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use go::quote;
 use http::header::{self, HeaderName, HeaderValue};
 use http::{HeaderMap, Method, StatusCode};
@@ -208,16 +209,19 @@ impl Client {
     }
 
     /// Sends a request and follows redirects, each on a new connection.
-    pub async fn send(&self, mut request: Request) -> Result<Response, HttpError> {
-        let deadline = self.timeout.map(|span| Instant::now() + span);
-        let mut trail = Trail::new(self.redirects, &request);
-        loop {
-            let sent = self.send_once(&request, deadline, trail.leaves_host(&request)).await;
-            let response = sent.map_err(|error| trail.failure(error))?;
-            if let Some(response) = trail.step(&mut request, response)? {
-                return Ok(response);
+    #[inline(never)]
+    pub fn send(&self, mut request: Request) -> BoxFuture<'_, Result<Response, HttpError>> {
+        Box::pin(async move {
+            let deadline = self.timeout.map(|span| Instant::now() + span);
+            let mut trail = Trail::new(self.redirects, &request);
+            loop {
+                let sent = self.send_once(&request, deadline, trail.leaves_host(&request)).await;
+                let response = sent.map_err(|error| trail.failure(error))?;
+                if let Some(response) = trail.step(&mut request, response)? {
+                    return Ok(response);
+                }
             }
-        }
+        })
     }
 
     async fn send_once(

@@ -16,6 +16,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 
 use self::dns::Reply;
 use self::system::Lookups;
@@ -51,13 +52,16 @@ impl fmt::Display for NameError {
     }
 }
 
-pub(crate) async fn addresses(host: &str) -> Found {
-    static LOOKUPS: LazyLock<Lookups> = LazyLock::new(|| Lookups::new(THREADS));
+#[inline(never)]
+pub(crate) fn addresses(host: &str) -> BoxFuture<'_, Found> {
+    Box::pin(async move {
+        static LOOKUPS: LazyLock<Lookups> = LazyLock::new(|| Lookups::new(THREADS));
 
-    match LOOKUPS.start(host, system::ask) {
-        Some(lookup) => with_second_try(lookup.result(), PATIENCE, || ask_directly(host).boxed()).await,
-        None => without_thread(host).boxed().await,
-    }
+        match LOOKUPS.start(host, system::ask) {
+            Some(lookup) => with_second_try(lookup.result(), PATIENCE, || ask_directly(host).boxed()).await,
+            None => without_thread(host).boxed().await,
+        }
+    })
 }
 
 /// Only the system can say that a name does not exist, so the second try counts only if it finds addresses.

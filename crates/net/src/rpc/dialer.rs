@@ -7,6 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use socket2::{SockRef, Socket};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpSocket, TcpStream};
@@ -52,31 +53,34 @@ impl Dialer {
     }
 
     /// Only a session that goes straight to its server can be reset.
-    pub(super) async fn dial_resettable(
+    #[inline(never)]
+    pub(super) fn dial_resettable(
         &self,
         address: SocketAddr,
         kind: FirstByte,
-    ) -> io::Result<(BoxedStream, Reset)> {
-        if let Some((gateways, datacenter)) = self.gateways.as_ref().zip(self.tls.datacenter()) {
-            return Ok((gateways.dial(datacenter, address, kind).await?, Reset(None)));
-        }
-
-        let mut socket = self.connect(address).await?;
-        if kind == FirstByte::Raft {
-            platform::sockets::limit_unacknowledged(&socket, RAFT_UNACKNOWLEDGED)?;
-        }
-        let reset = Reset((kind == FirstByte::Session).then(|| SockRef::from(&socket).try_clone()).transpose()?);
-
-        let mut stream: BoxedStream = match self.tls.caller() {
-            Some(caller) => {
-                socket.write_all(&[TLS]).await?;
-                Box::new(caller.connect(socket).await?)
+    ) -> BoxFuture<'_, io::Result<(BoxedStream, Reset)>> {
+        Box::pin(async move {
+            if let Some((gateways, datacenter)) = self.gateways.as_ref().zip(self.tls.datacenter()) {
+                return Ok((gateways.dial(datacenter, address, kind).await?, Reset(None)));
             }
-            None => Box::new(socket),
-        };
-        stream.write_all(&[kind.byte()]).await?;
-        stream.flush().await?;
-        Ok((stream, reset))
+
+            let mut socket = self.connect(address).await?;
+            if kind == FirstByte::Raft {
+                platform::sockets::limit_unacknowledged(&socket, RAFT_UNACKNOWLEDGED)?;
+            }
+            let reset = Reset((kind == FirstByte::Session).then(|| SockRef::from(&socket).try_clone()).transpose()?);
+
+            let mut stream: BoxedStream = match self.tls.caller() {
+                Some(caller) => {
+                    socket.write_all(&[TLS]).await?;
+                    Box::new(caller.connect(socket).await?)
+                }
+                None => Box::new(socket),
+            };
+            stream.write_all(&[kind.byte()]).await?;
+            stream.flush().await?;
+            Ok((stream, reset))
+        })
     }
 
     /// Only connects. The port need not be an RPC port.

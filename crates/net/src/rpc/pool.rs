@@ -21,6 +21,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt as _;
 
@@ -272,7 +273,7 @@ impl Pool {
     ) -> Result<Bytes, CallError> {
         let deadline = Instant::now() + timeout.min(TIMEOUT_MAX);
         // A blocking call waits for minutes. Meanwhile it keeps neither its arguments nor the room for sending them.
-        let mut lease = Box::pin(self.send(address, method, args, deadline)).await?;
+        let mut lease = self.send(address, method, args, deadline).await?;
         let conversation = lease.conversation.as_mut().expect("a call was sent on it");
         let answer = timeout_at(deadline, conversation.answer()).await.map_err(|_| CallError::TimedOut)??;
         lease.link.proven(&self.shared, address);
@@ -280,18 +281,21 @@ impl Pool {
     }
 
     /// Tries twice, since the session may have died while idle. A second failure points to the server.
-    async fn send(
-        &self,
+    #[inline(never)]
+    fn send<'a>(
+        &'a self,
         address: SocketAddr,
-        method: &str,
+        method: &'a str,
         args: Vec<u8>,
         deadline: Instant,
-    ) -> Result<Lease, CallError> {
-        match self.send_once(address, method, &args, deadline).await {
-            Err(CallError::Closed { never_sent: true }) => {}
-            sent => return sent,
-        }
-        self.send_once(address, method, &args, deadline).await
+    ) -> BoxFuture<'a, Result<Lease, CallError>> {
+        Box::pin(async move {
+            match self.send_once(address, method, &args, deadline).await {
+                Err(CallError::Closed { never_sent: true }) => {}
+                sent => return sent,
+            }
+            self.send_once(address, method, &args, deadline).await
+        })
     }
 
     async fn send_once(

@@ -1,6 +1,8 @@
 //! The decoder: a serde deserializer over a byte slice.
 //!
 //! Invariant: the position only moves forward. After a value was read, it is just past that value.
+//!
+//! Structs and elements are never inlined, so that the binary has few copies of each type's decoder.
 
 use std::borrow::Cow;
 
@@ -371,6 +373,7 @@ impl<'de> de::Deserializer<'de> for &mut Decoder<'de> {
         self.visit_entries(len, Target::Map, visitor)
     }
 
+    #[inline(never)]
     fn deserialize_struct<V: Visitor<'de>>(
         self,
         _name: &'static str,
@@ -421,6 +424,7 @@ struct Elements<'a, 'de> {
 impl<'de> de::SeqAccess<'de> for &mut Elements<'_, 'de> {
     type Error = Error;
 
+    #[inline(never)]
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
         if self.left == 0 {
             return Ok(None);

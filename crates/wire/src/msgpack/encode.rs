@@ -23,6 +23,7 @@ pub fn to_vec<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, Error> {
 }
 
 /// Appends one value to `out`. After an error `out` may end in part of a value.
+#[inline(never)]
 pub fn write_to<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) -> Result<(), Error> {
     let mut encoder = Encoder { out, fields: Vec::new(), sorted: Vec::new(), verbatim: false };
     value.serialize(&mut encoder)

@@ -8,6 +8,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
 use super::Servers;
@@ -93,20 +94,24 @@ impl Servers {
     }
 
     /// Returns when a call that begins now should leave this server. Other calls then avoid it too.
-    pub(crate) async fn until_deposed(&self, client: &RpcClient, server: SocketAddr) {
-        let began = Instant::now();
-        let deposed = async {
-            let is_deposed = |last: &Option<Election>| last.is_some_and(|last| last.may_have_deposed(server, began));
-            // The sender lives as long as this list.
-            let _ = self.0.election.subscribe().wait_for(is_deposed).await;
-        };
-        tokio::select! {
-            () = self.0.pings.until_silent(client, server, deposed) => {}
-            never = self.watch_for_stall(client, server) => match never {},
-        }
+    #[inline(never)]
+    pub(crate) fn until_deposed<'a>(&'a self, client: &'a RpcClient, server: SocketAddr) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let began = Instant::now();
+            let deposed = async {
+                let is_deposed =
+                    |last: &Option<Election>| last.is_some_and(|last| last.may_have_deposed(server, began));
+                // The sender lives as long as this list.
+                let _ = self.0.election.subscribe().wait_for(is_deposed).await;
+            };
+            tokio::select! {
+                () = self.0.pings.until_silent(client, server, deposed) => {}
+                never = self.watch_for_stall(client, server) => match never {},
+            }
 
-        self.failed(server);
-        self.set_contact(server, false);
+            self.failed(server);
+            self.set_contact(server, false);
+        })
     }
 }
 

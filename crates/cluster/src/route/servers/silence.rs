@@ -7,7 +7,7 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use tokio::time::{Instant, sleep};
 
 use super::Servers;
@@ -43,21 +43,24 @@ pub(super) struct Rounds {
 
 impl Servers {
     /// Returns when a call that begins now should leave this server.
-    pub(crate) async fn until_silent(&self, client: &RpcClient, address: SocketAddr) {
-        let began = Instant::now();
-        let mut pause = PATIENCE;
-        loop {
-            sleep(pause).await;
-            pause = (2 * pause).min(REST_MAX);
+    #[inline(never)]
+    pub(crate) fn until_silent<'a>(&'a self, client: &'a RpcClient, address: SocketAddr) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let began = Instant::now();
+            let mut pause = PATIENCE;
+            loop {
+                sleep(pause).await;
+                pause = (2 * pause).min(REST_MAX);
 
-            let mut rounds = self.0.silence.lock().await;
-            if rounds.next.is_none_or(|next| next <= Instant::now()) {
-                self.ping_all(client, address, began.elapsed(), &mut rounds).await;
+                let mut rounds = self.0.silence.lock().await;
+                if rounds.next.is_none_or(|next| next <= Instant::now()) {
+                    self.ping_all(client, address, began.elapsed(), &mut rounds).await;
+                }
+                if rounds.left.as_ref().is_some_and(|(servers, at)| *at > began && servers.contains(&address)) {
+                    return;
+                }
             }
-            if rounds.left.as_ref().is_some_and(|(servers, at)| *at > began && servers.contains(&address)) {
-                return;
-            }
-        }
+        })
     }
 
     /// Marks the server of a waiting call as silent once it is. The router then decides whether the call may move.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use acl::Secret;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use go::quote;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -106,21 +107,28 @@ impl Method {
     }
 
     /// Verifies a token and returns the identity of its bearer.
-    pub(super) async fn verify(&self, outside: &OutboundRequests, bearer: &str) -> Result<Identity, String> {
-        SignedToken::parse(bearer).map_err(|reason| format!("failed to parse and validate JWT: {reason}"))?;
-        let peer = outside.trusting(&self.authorities)?;
-        let user = self.review(&peer, bearer).await?;
-        let parts: Vec<&str> = user.username.split(':').collect();
-        let [system, service_account, namespace, name] = parts[..] else {
-            return Err("lookup failed: unexpected username format".to_owned());
-        };
-        if (system, service_account) != ("system", "serviceaccount") {
-            return Err("lookup failed: username returned is not a service account".to_owned());
-        }
-        let account = self.account(&peer, namespace, name).await;
-        let account = account.map_err(|reason| format!("annotation lookup failed: {reason}"))?;
-        let name = account.metadata.annotations.get(SERVICE_NAME).map_or(name, String::as_str);
-        Ok(identity(namespace, name, &user.uid))
+    #[inline(never)]
+    pub(super) fn verify<'a>(
+        &'a self,
+        outside: &'a OutboundRequests,
+        bearer: &'a str,
+    ) -> BoxFuture<'a, Result<Identity, String>> {
+        Box::pin(async move {
+            SignedToken::parse(bearer).map_err(|reason| format!("failed to parse and validate JWT: {reason}"))?;
+            let peer = outside.trusting(&self.authorities)?;
+            let user = self.review(&peer, bearer).await?;
+            let parts: Vec<&str> = user.username.split(':').collect();
+            let [system, service_account, namespace, name] = parts[..] else {
+                return Err("lookup failed: unexpected username format".to_owned());
+            };
+            if (system, service_account) != ("system", "serviceaccount") {
+                return Err("lookup failed: username returned is not a service account".to_owned());
+            }
+            let account = self.account(&peer, namespace, name).await;
+            let account = account.map_err(|reason| format!("annotation lookup failed: {reason}"))?;
+            let name = account.metadata.annotations.get(SERVICE_NAME).map_or(name, String::as_str);
+            Ok(identity(namespace, name, &user.uid))
+        })
     }
 
     /// Asks the cluster to verify the token.
