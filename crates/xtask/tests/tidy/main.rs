@@ -7,6 +7,7 @@ mod arrows;
 mod dependencies;
 mod folders;
 mod grid;
+mod guarantees;
 mod links;
 mod platform;
 mod purity;
