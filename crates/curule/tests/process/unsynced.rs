@@ -151,10 +151,14 @@ fn a_result_goes_to_another_server_if_one_is_silent() {
         register(&client, "");
         await_catalog(&servers[0].process, "123", 0);
 
-        node.block_rpc(&format!("{}/32", servers[server_in_use(&node, &client)].node.address()));
+        let blocked = servers[server_in_use(&node, &client)].node.address();
+        node.block_rpc(&format!("{blocked}/32"));
         order(&client, "check/fail/service:1");
         home.logged("the server in use does not answer; trying another");
         await_catalog(&servers[0].process, "23", 0);
+
+        let left = node.run(&format!("ss -Htn state connected exclude syn-sent dst {blocked}:8300"));
+        assert_eq!(left.trim(), "", "the first write may still arrive");
     });
 }
 
