@@ -53,7 +53,7 @@ class Reply:
 
 
 def outcome(status: int, text: str) -> Outcome:
-    """The section "Errors" of the guarantees. The API has only the text to tell these errors apart."""
+    """The section "Retries and errors" of the guarantees. The API has only the text to tell these errors apart."""
     if status == 200:
         return "ok"
     if 400 <= status < 500:
