@@ -15,14 +15,14 @@ use acl::Authorizer;
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Either, OptionFuture};
 use metrics::counter;
-use net::rpc::Sent;
+use net::rpc::{Sent, WriteKind};
 use server::ReadMode;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::handle::{Caller, Role};
 use super::router::{Patience, Plan, Router, Step, Target, View, blames_server};
-use super::servers::Vetting;
+use super::servers::{Pings, Vetting};
 use crate::rpc::{Remote, RpcClient};
 use crate::{Error, LocalServer, MethodSpec, Route, Servers};
 
@@ -128,7 +128,8 @@ impl Route {
                 (Step::Try(Target::Here), _) => unreachable!("only the view of a server has a local target"),
                 (Step::Try(Target::There(address)), _) => {
                     let (mut client, vetting) = path.client(self, address);
-                    let sent = (!request.spec.is_repeatable).then(|| client.pool.track_sending());
+                    let kind = if self.is_urgent { WriteKind::Resent } else { WriteKind::Single };
+                    let sent = (!request.spec.is_repeatable).then(|| client.pool.track_sending(kind));
                     let remote = Remote { client, address, may: Arc::clone(&may) };
                     // Boxed, so that a parked query holds the attempt once, and only if it is remote.
                     let attempt = Box::pin(attempt(Attempt::There(Box::new(remote))));
@@ -252,7 +253,11 @@ impl Path<'_> {
         }
 
         let own = if let Path::Client(servers) = self { Some(*servers) } else { None };
+        let doubts = self.pings().filter(|pings| sent.is_some() && pings.doubts(&route.client, address));
         let vetted = async {
+            if let Some(pings) = doubts {
+                Box::pin(self.hold_write(pings, router, address, route)).await?;
+            }
             if let Some(vetting) = vetting {
                 vetting.await?;
             }
@@ -271,12 +276,8 @@ impl Path<'_> {
             Some(()) = OptionFuture::from(deposed) => None,
         };
         let result = result.unwrap_or_else(|| match sent {
-            Some(sent) if !sent.may_have_happened() => Err(Error::Unreachable(format!("{address} does not answer"))),
-            Some(sent) => {
-                sent.withdraw();
-                Err(Error::abandoned())
-            }
-            None => Err(Error::abandoned()),
+            Some(sent) if !sent.may_have_happened() => Err(silent(address)),
+            _ => Err(Error::abandoned()),
         });
         match (self, result.as_ref().err().filter(|error| blames_server(error))) {
             (Path::Client(servers), Some(_)) => servers.failed(address),
@@ -284,6 +285,29 @@ impl Path<'_> {
             _ => {}
         }
         result
+    }
+
+    fn pings(&self) -> Option<&Pings> {
+        match self {
+            Path::Client(servers) => Some(servers.pings()),
+            Path::Server(server) => Some(&server.parts.pings),
+            Path::Datacenter(_) => None,
+        }
+    }
+
+    /// A write that is sent to a silent server may fail with an unknown outcome. One that waits here can still move.
+    async fn hold_write(
+        &self,
+        pings: &Pings,
+        router: &Router,
+        address: SocketAddr,
+        route: &Route,
+    ) -> Result<(), Error> {
+        let answers = tokio::select! {
+            answers = pings.ping(&route.client, address) => answers,
+            () = self.until_lost(router, address, false) => false,
+        };
+        if answers { Ok(()) } else { Err(silent(address)) }
     }
 
     /// Ends when this server is silent, and another one has become the leader. `None` if [`Path::lost`] is enough.
@@ -304,6 +328,10 @@ impl Path<'_> {
         if !router.least_wait().is_zero() {
             Box::pin(sleep(router.least_wait())).await;
         }
+        self.until_lost(router, address, is_quiet).await;
+    }
+
+    async fn until_lost(&self, router: &Router, address: SocketAddr, is_quiet: bool) {
         let expected = if is_quiet { router.longest_block() } else { Duration::ZERO };
         let is_lost = || self.view(|view| router.is_lost(view, address));
         match self {
@@ -328,6 +356,10 @@ impl Path<'_> {
             std::future::pending().await
         }
     }
+}
+
+fn silent(server: SocketAddr) -> Error {
+    Error::Unreachable(format!("{server} does not answer"))
 }
 
 /// Returns when a condition is true. It is checked again after each of the `changes`.

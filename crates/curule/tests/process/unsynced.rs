@@ -1,5 +1,7 @@
 //! An agent gossips, but cannot bring the catalog up to date.
 
+use std::time::Duration;
+
 use conformance::{Agent, json};
 use nix::sys::signal::Signal;
 
@@ -82,6 +84,30 @@ fn a_read_leaves_a_server_whose_rpc_port_is_silent() {
         let blocked = servers[server_in_use(&node, &client)].node.address();
         node.block_rpc(&blocked.to_string());
         client.get("/v1/kv/a?raw").expect(200, "1");
+    });
+}
+
+#[test]
+fn a_write_is_not_sent_to_a_server_that_is_known_to_be_silent() {
+    in_own_network("unsynced::a_write_is_not_sent_to_a_server_that_is_known_to_be_silent", |net| {
+        let servers = three_with(net, PATIENT);
+        let node = net.node(4);
+        let (_home, client) = client_on(&node, &servers);
+        let blocked = servers[server_in_use(&node, &client)].node.address();
+        let unacknowledged = || {
+            let sockets = node.run(&format!("ss -Htn state established dst {blocked}:8300"));
+            sockets.lines().filter_map(|line| line.split_whitespace().nth(1)?.parse::<usize>().ok()).sum::<usize>()
+        };
+
+        node.block_rpc(&blocked.to_string());
+        std::thread::scope(|scope| {
+            scope.spawn(|| client.put("/v1/kv/first", "x".repeat(500)).patience(3 * WAIT_TIMEOUT).send());
+            wait_until("the first write is under way", || unacknowledged() > 500);
+
+            // The agent doubts the server after 0.3 s of silence, and leaves it after 2 s.
+            std::thread::sleep(Duration::from_millis(400));
+            client.put("/v1/kv/second", "v").expect(200, "true");
+        });
     });
 }
 

@@ -5,6 +5,9 @@
 //! reused. A cancelled, timed-out or failed call closes its stream. Errors indicate whether the call may have been
 //! received. Unreachable addresses are not redialled on every call.
 //!
+//! Behind a firewall, the kernel repeats a write that was given up. It could arrive much later, and undo a newer one. So
+//! its session is reset. See [`WriteKind`].
+//!
 //! Compat: servers of Consul 2.0.4 and later close a stream that is idle for `rpc_handshake_timeout` (5 s). A call that
 //! crosses that close fails just like one that was executed and lost its answer, so a write could not be repeated safely.
 //! The pool avoids the race instead: it reuses a stream only within [`PoolLimits::stream_reuse`].
@@ -16,8 +19,8 @@ use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -59,8 +62,8 @@ const LEAVING_MAX: usize = 64;
 const STREAM_REQUESTS_MAX: usize = 64;
 /// How often streams that are too old for reuse are closed. Consul logs an error if it has to close them itself.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
-/// If a session has delivered bytes within this time, it has probably delivered the calls too.
-const WITHDRAWAL_SILENCE: Duration = Duration::from_millis(300);
+/// A write that is given up may still be on its way, if it has waited this long on a session that is silent.
+const WITHDRAWAL_SILENCE: Duration = Duration::from_millis(600);
 
 /// The limits of a pool.
 #[derive(Clone, Copy, Debug)]
@@ -141,34 +144,26 @@ impl std::error::Error for CallError {}
 pub struct Pool {
     shared: Arc<Shared>,
     needs_vetting: bool,
-    sent: Option<Sent>,
+    write: Option<(WriteKind, Sent)>,
+}
+
+/// Writes of different kinds do not wait on the same session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WriteKind {
+    /// A reset would fail it for good. So its session stays until all such writes have ended.
+    Single,
+    /// Its caller sends the newest value again after a failure. The session is reset as soon as one is given up.
+    Resent,
 }
 
 /// See [`Pool::track_sending`].
 #[derive(Clone, Default)]
-pub struct Sent(Arc<Sending>);
-
-#[derive(Default)]
-struct Sending {
-    has_begun: AtomicBool,
-    link: Mutex<Weak<Link>>,
-}
+pub struct Sent(Arc<AtomicBool>);
 
 impl Sent {
     #[must_use]
     pub fn may_have_happened(&self) -> bool {
-        self.0.has_begun.load(Ordering::Acquire)
-    }
-
-    /// Resets the session of a call that was given up, if it is silent. Behind a firewall, the call could otherwise arrive much
-    /// later, and undo a newer write. The session stays while another tracked call waits on it, which may still succeed.
-    pub fn withdraw(&self) {
-        let Some(link) = self.0.link.lock().upgrade() else { return };
-        let mut state = link.state.lock();
-        if state.tracked_calls == 0 && link.pulse.silence() >= WITHDRAWAL_SILENCE {
-            state.alive = false;
-            link.withdrawn.cancel();
-        }
+        self.0.load(Ordering::Acquire)
     }
 }
 
@@ -193,7 +188,7 @@ impl Pool {
         let over = CancellationToken::new();
         Pool {
             needs_vetting: false,
-            sent: None,
+            write: None,
             shared: Arc::new(Shared {
                 limits,
                 dialer,
@@ -239,13 +234,13 @@ impl Pool {
     }
 
     /// Tells whether this handle or a later clone has sent anything. A call that is dropped before can be repeated.
-    pub fn track_sending(&mut self) -> Sent {
-        self.sent.insert(Sent::default()).clone()
+    pub fn track_sending(&mut self, kind: WriteKind) -> Sent {
+        self.write.insert((kind, Sent::default())).1.clone()
     }
 
     fn note_sending(&self) {
-        if let Some(Sent(sent)) = &self.sent {
-            sent.has_begun.store(true, Ordering::Release);
+        if let Some((_, Sent(sent))) = &self.write {
+            sent.store(true, Ordering::Release);
         }
     }
 
@@ -261,6 +256,13 @@ impl Pool {
     #[must_use]
     pub fn silence(&self, address: SocketAddr) -> Option<Duration> {
         self.shared.address(address).sessions.lock().iter().map(|link| link.pulse.silence()).min()
+    }
+
+    /// Whether a write waits on a session with this address, from which no byte has come for this long.
+    #[must_use]
+    pub fn has_write_in_silence(&self, address: SocketAddr, silence: Duration) -> bool {
+        let is_doubtful = |link: &Arc<Link>| link.pulse.silence() >= silence && link.state.lock().writes != [0; 2];
+        self.shared.address(address).sessions.lock().iter().any(is_doubtful)
     }
 
     /// Calls a method with encoded arguments and returns the encoded response. Dropping the future cancels the call.
@@ -323,9 +325,6 @@ impl Pool {
                 None => return Err(CallError::Closed { never_sent: true }),
             },
         };
-        if let Some(sent) = &self.sent {
-            lease.track(sent);
-        }
         let conversation = lease.conversation.insert(conversation);
         self.note_sending();
         timeout_at(deadline, conversation.ask(method, args)).await.map_err(|_| busy())??;
@@ -374,14 +373,15 @@ impl Pool {
     /// Reserves a call slot in the session for this address, connecting if necessary.
     async fn lease(&self, address: SocketAddr, deadline: Instant) -> Result<Lease, CallError> {
         let limits = self.shared.limits;
+        let write = self.write.as_ref().map(|(kind, _)| *kind);
         let known = self.shared.address(address);
-        if let Some(lease) = known.current_lease(&limits) {
+        if let Some(lease) = known.current_lease(&limits, write) {
             return Ok(lease);
         }
         let late = || CallError::Unreachable(format!("dial tcp {address}: i/o timeout"));
         // One caller dials while the others wait for the result.
         let _dialling = timeout_at(deadline, known.dialling.lock()).await.map_err(|_| late())?;
-        if let Some(lease) = known.current_lease(&limits) {
+        if let Some(lease) = known.current_lease(&limits, write) {
             return Ok(lease);
         }
         if let Some(text) = known.paused() {
@@ -399,9 +399,10 @@ impl Pool {
             Err(_) => return Err(late()),
         };
         let link = Link::start(stream, reset, &self.shared, address);
+        let lease = link.lease(&limits, write);
         known.sessions.lock().retain(|link| link.state.lock().alive);
-        known.sessions.lock().push(Arc::clone(&link));
-        link.lease(&limits).ok_or(CallError::Closed { never_sent: true })
+        known.sessions.lock().push(link);
+        lease.ok_or(CallError::Closed { never_sent: true })
     }
 }
 
@@ -462,18 +463,13 @@ struct DialFailures {
 
 impl Address {
     /// `None` if a new session is needed.
-    fn current_lease(&self, limits: &PoolLimits) -> Option<Lease> {
-        let link = {
-            let sessions = self.sessions.lock();
-            let calls =
-                |link: &&Arc<Link>| Some(link.state.lock()).filter(|state| state.alive).map(|state| state.calls);
-            let has_room =
-                sessions.iter().find(|link| calls(link).is_some_and(|calls| calls < limits.calls_per_session));
-            let least_busy =
-                || sessions.iter().min_by_key(calls).filter(|_| sessions.len() >= limits.sessions_per_address);
-            Arc::clone(has_room.or_else(least_busy)?)
-        };
-        link.lease(limits)
+    fn current_lease(&self, limits: &PoolLimits, write: Option<WriteKind>) -> Option<Lease> {
+        let sessions = self.sessions.lock();
+        let calls = |link: &&Arc<Link>| Some(link.state.lock()).filter(|state| state.alive).map(|state| state.calls);
+        let has_room = sessions.iter().find(|link| link.state.lock().has_room(limits, write));
+        let least_busy = || sessions.iter().min_by_key(calls).filter(|_| sessions.len() >= limits.sessions_per_address);
+
+        has_room.or_else(least_busy)?.lease(limits, write)
     }
 
     /// The last failure, if it is too early to try again.
@@ -517,12 +513,19 @@ struct LinkState {
     /// See [`Pool::set_vetted`].
     is_vetted: bool,
     calls: usize,
-    /// Those of them that have a [`Sent`].
-    tracked_calls: usize,
+    /// Those of them that are writes, by [`WriteKind`].
+    writes: [usize; 2],
     idle: Vec<Conversation>,
     /// Streams of cancelled calls.
     leaving: Vec<MuxStream>,
     used: Instant,
+}
+
+impl LinkState {
+    fn has_room(&self, limits: &PoolLimits, write: Option<WriteKind>) -> bool {
+        let has_other_kind = write.is_some_and(|kind| self.writes.iter().sum::<usize>() > self.writes[kind as usize]);
+        self.alive && self.calls < limits.calls_per_session && !has_other_kind
+    }
 }
 
 impl Link {
@@ -544,7 +547,7 @@ impl Link {
                 proven: false,
                 is_vetted: false,
                 calls: 0,
-                tracked_calls: 0,
+                writes: [0; 2],
                 idle: Vec::new(),
                 leaving: Vec::new(),
                 used: Instant::now(),
@@ -653,14 +656,15 @@ impl Link {
         true
     }
 
-    fn lease(self: &Arc<Link>, limits: &PoolLimits) -> Option<Lease> {
+    fn lease(self: &Arc<Link>, limits: &PoolLimits, write: Option<WriteKind>) -> Option<Lease> {
         let mut state = self.state.lock();
         if !state.alive {
             return None;
         }
         state.calls += 1;
+        write.into_iter().for_each(|kind| state.writes[kind as usize] += 1);
         let idle_streams = limits.idle_streams;
-        Some(Lease { link: Arc::clone(self), room: None, conversation: None, idle_streams, is_tracked: false })
+        Some(Lease { link: Arc::clone(self), room: None, conversation: None, idle_streams, write })
     }
 
     /// A new stream; `None` if the session is over.
@@ -686,24 +690,25 @@ struct Lease {
     room: Option<OwnedSemaphorePermit>,
     conversation: Option<Conversation>,
     idle_streams: usize,
-    is_tracked: bool,
-}
-
-impl Lease {
-    fn track(&mut self, Sent(sent): &Sent) {
-        *sent.link.lock() = Arc::downgrade(&self.link);
-        self.link.state.lock().tracked_calls += 1;
-        self.is_tracked = true;
-    }
+    write: Option<WriteKind>,
 }
 
 impl Drop for Lease {
     fn drop(&mut self) {
         let mut state = self.link.state.lock();
         state.calls -= 1;
-        state.tracked_calls -= usize::from(self.is_tracked);
+        self.write.into_iter().for_each(|kind| state.writes[kind as usize] -= 1);
         state.used = Instant::now();
         let Some(Conversation { mut stream, inbox, calls, sent, at }) = self.conversation.take() else { return };
+
+        let is_withdrawn = self.write.is_some()
+            && at == StreamState::AwaitingResponse
+            && sent.elapsed().min(self.link.pulse.silence()) >= WITHDRAWAL_SILENCE;
+        if is_withdrawn && state.writes[WriteKind::Single as usize] == 0 {
+            state.alive = false;
+            self.link.withdrawn.cancel();
+        }
+
         match at {
             StreamState::Idle if state.alive && state.idle.len() < self.idle_streams && inbox.is_empty() => {
                 state.idle.push(Conversation { stream, inbox, calls, sent, at });

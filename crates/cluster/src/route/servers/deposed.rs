@@ -6,10 +6,11 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::Servers;
 use crate::rpc::{self, RpcClient};
@@ -22,11 +23,25 @@ const PING_TIMEOUT: Duration = Duration::from_secs(10);
 /// For this long after an election, new calls may still go to the former leader.
 const AFTERMATH: Duration = Duration::from_secs(3);
 
-/// When the last ping of each server has ended. The lock is held during a ping, so that slow calls share it.
+/// The last ping of each server.
 #[derive(Debug, Default)]
-pub(crate) struct Pings(parking_lot::Mutex<BTreeMap<SocketAddr, Arc<tokio::sync::Mutex<Option<Instant>>>>>);
+pub(crate) struct Pings(parking_lot::Mutex<BTreeMap<SocketAddr, Arc<Ping>>>);
+
+#[derive(Debug, Default)]
+struct Ping {
+    /// The lock is held during a ping, so that slow calls share it.
+    ended: tokio::sync::Mutex<Option<Instant>>,
+    /// It is under way, or has ended without a response or an error.
+    is_unanswered: AtomicBool,
+}
 
 impl Pings {
+    /// Whether a further write should wait for a ping. After an idle time, one write goes ahead without that.
+    pub(crate) fn doubts(&self, client: &RpcClient, server: SocketAddr) -> bool {
+        let is_unanswered = self.0.lock().get(&server).is_some_and(|ping| ping.is_unanswered.load(Ordering::Relaxed));
+        is_unanswered || client.pool.has_write_in_silence(server, PATIENCE)
+    }
+
     /// Returns when `deposed` has, and the server is silent.
     pub(crate) async fn until_silent(&self, client: &RpcClient, server: SocketAddr, deposed: impl Future<Output = ()>) {
         let mut deposed = pin!(deposed);
@@ -39,24 +54,28 @@ impl Pings {
             };
             tokio::select! {
                 biased;
-                () = Box::pin(self.ping(client, server)) => {}
+                _ = Box::pin(self.ping(client, server)) => {}
                 () = silence => return,
             }
         }
     }
 
-    async fn ping(&self, client: &RpcClient, server: SocketAddr) {
+    /// Returns `false` if the server is silent. A refused connection is an answer.
+    pub(crate) async fn ping(&self, client: &RpcClient, server: SocketAddr) -> bool {
         let shared = {
             let mut all = self.0.lock();
             all.retain(|other, shared| *other == server || Arc::strong_count(shared) > 1);
             Arc::clone(all.entry(server).or_default())
         };
 
-        let mut ended = shared.lock().await;
+        let mut ended = shared.ended.lock().await;
         if ended.is_none_or(|at| at.elapsed() >= PATIENCE) {
-            client.probe(server, &rpc::PING, PING_TIMEOUT).await;
+            shared.is_unanswered.store(true, Ordering::Relaxed);
+            let probed = timeout(PING_TIMEOUT, client.probe(server, &rpc::PING, 2 * PING_TIMEOUT)).await;
+            shared.is_unanswered.store(probed.is_err(), Ordering::Relaxed);
             *ended = Some(Instant::now());
         }
+        !shared.is_unanswered.load(Ordering::Relaxed)
     }
 }
 
@@ -76,6 +95,10 @@ impl Election {
 }
 
 impl Servers {
+    pub(crate) fn pings(&self) -> &Pings {
+        &self.0.pings
+    }
+
     /// Call this when gossip announces a new leader. The old one may be our server, and frozen or cut off.
     pub fn note_election(&self, leader_name: &str) {
         let (leader, followed) = self.with(|servers| {

@@ -3,22 +3,30 @@
 use std::io::ErrorKind;
 
 use super::*;
-use crate::rpc::Sent;
+use crate::rpc::WriteKind;
+
+type Write = tokio::task::JoinHandle<Result<Bytes, CallError>>;
 
 /// Sends a write to a port that never answers.
-async fn write(pool: &Pool, address: SocketAddr) -> (Sent, tokio::task::JoinHandle<Result<Bytes, CallError>>) {
+async fn write(pool: &Pool, address: SocketAddr, kind: WriteKind) -> Write {
     let mut pool = pool.clone();
-    let sent = pool.track_sending();
+    let sent = pool.track_sending(kind);
     let call = tokio::spawn(async move { pool.call(address, "Test.Echo", body("write"), TIMEOUT).await });
 
     eventually(|| sent.may_have_happened()).await;
-    (sent, call)
+    call
+}
+
+async fn give_up(write: Write) {
+    tokio::time::sleep(Duration::from_millis(700)).await;
+    write.abort();
+    assert!(write.await.unwrap_err().is_cancelled(), "another write has ended this one");
 }
 
 /// How the connection has ended for its server. A reset shows that the sender has dropped what was unsent.
 async fn ending(listener: &TcpListener) -> Result<(), ErrorKind> {
     let (mut connection, _) = listener.accept().await.unwrap();
-    let read = timeout(TIMEOUT, connection.read_to_end(&mut Vec::new())).await.unwrap();
+    let read = timeout(TIMEOUT / 2, connection.read_to_end(&mut Vec::new())).await.expect("it has not ended");
     read.map(drop).map_err(|error| error.kind())
 }
 
@@ -27,16 +35,26 @@ async fn a_silent_session_is_reset_when_its_last_write_is_withdrawn() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let pool = pool();
-    let writes = [write(&pool, address).await, write(&pool, address).await];
-    eventually(|| pool.silence(address) > Some(Duration::from_millis(400))).await;
+    let first = write(&pool, address, WriteKind::Single).await;
+    let second = write(&pool, address, WriteKind::Single).await;
 
-    for (sent, call) in writes {
-        call.abort();
-        assert!(call.await.unwrap_err().is_cancelled(), "the other write has ended this one");
-        sent.withdraw();
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    give_up(first).await;
+    give_up(second).await;
     assert_eq!(ending(&listener).await, Err(ErrorKind::ConnectionReset));
+}
+
+#[tokio::test]
+async fn a_write_that_will_be_resent_is_withdrawn_at_once_and_fails_no_single_one() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let pool = pool();
+    let first = write(&pool, address, WriteKind::Resent).await;
+    let _second = write(&pool, address, WriteKind::Resent).await;
+    let single = write(&pool, address, WriteKind::Single).await;
+
+    give_up(first).await;
+    assert_eq!(ending(&listener).await, Err(ErrorKind::ConnectionReset));
+    give_up(single).await;
 }
 
 #[tokio::test]
@@ -45,7 +63,7 @@ async fn a_session_that_times_out_is_reset() {
     let short = Duration::from_millis(100);
     let pool = Pool::new(PoolLimits { keep_alive: short, keep_alive_timeout: short, ..PoolLimits::default() });
 
-    let (_, call) = write(&pool, listener.local_addr().unwrap()).await;
+    let call = write(&pool, listener.local_addr().unwrap(), WriteKind::Single).await;
     assert_eq!(call.await.unwrap(), Err(CallError::Closed { never_sent: false }));
     assert_eq!(ending(&listener).await, Err(ErrorKind::ConnectionReset));
 }
