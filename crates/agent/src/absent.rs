@@ -1,6 +1,7 @@
 //! Finds the members that were lost while this server was down. After a cold start, gossip never mentions them.
 //!
-//! Invariants: a member is absent only if its gossip port refuses or ignores several connections in a row. No pool is joined.
+//! Invariants: a member is absent only if its gossip port refuses or ignores several connections in a row, while this
+//! server leads. Before that, its own network may be down. No pool is joined.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -9,6 +10,8 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use net::rpc::Dialer;
+use server::Server;
+use state::catalog::SERF_HEALTH;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -29,20 +32,37 @@ const KEPT_FOR: Duration = Duration::from_secs(60);
 pub(crate) type Absent = BTreeMap<String, SocketAddr>;
 
 impl Agent {
-    /// Looks for absent members once, in the background.
-    pub(crate) fn watch_absent(&self, dialer: Dialer) -> watch::Receiver<Absent> {
+    /// Looks for absent members in the background, when this server first leads.
+    pub(crate) fn watch_absent(&self, server: Server) -> watch::Receiver<Absent> {
         let (found, receiver) = watch::channel(Absent::new());
         let agent = self.clone();
         tokio::spawn(async move {
-            sleep(HEAD_START).await;
-            let missing = agent.take_missing_members();
-            drop(agent);
-
-            found.send_replace(absent_among(missing, &dialer).await);
-            sleep(KEPT_FOR).await;
-            found.send_replace(Absent::new());
+            let mut position = server.position();
+            let searching = async {
+                let mut is_done = false;
+                while !is_done && position.wait_for(|view| view.leads).await.is_ok() {
+                    is_done = tokio::select! {
+                        () = agent.report_absent(&server, &found) => true,
+                        _ = position.wait_for(|view| !view.leads) => false,
+                    };
+                    found.send_replace(Absent::new());
+                }
+            };
+            tokio::select! {
+                () = searching => {}
+                () = agent.stopped() => {}
+            }
         });
         receiver
+    }
+
+    async fn report_absent(&self, server: &Server, found: &watch::Sender<Absent>) {
+        sleep(HEAD_START).await;
+        let mut missing = self.missing_members();
+        missing.retain(|(name, _)| server.state().check_on(name, SERF_HEALTH).is_some());
+
+        found.send_replace(absent_among(missing, &server.config().dialer).await);
+        sleep(KEPT_FOR).await;
     }
 }
 

@@ -46,7 +46,7 @@ impl Agent {
         let (mut position, mut force_leaves) = (server.position(), server.force_leaves());
         let (mut reporter, mut told, mut up, mut led) = (Reporter::default(), String::new(), BTreeSet::new(), false);
         let (mut reminders, mut migration_knows) = (features.migration.migration_reminders(), Arc::default());
-        let mut absent = self.watch_absent(server.config().dialer.clone());
+        let mut absent = self.watch_absent(Server::clone(&server));
         let mut cluster = None;
         let mut asking = JoinSet::new();
         let mut next_join = Instant::now() + LONELY_MAX;

@@ -58,8 +58,8 @@ struct Shared {
     kind: PoolKind,
     handle: Handle<Serf>,
     view: ArcSwap<Vec<Member>>,
-    /// The names and addresses of the members that were alive when this agent last ran. Its one reader takes them.
-    remembered: Mutex<BTreeMap<String, String>>,
+    /// The names and addresses of the members that were alive when this agent last ran.
+    remembered: BTreeMap<String, String>,
     changed: Arc<Notify>,
     waiting: Arc<Mutex<PendingRequests>>,
     /// Until its one reader has taken it.
@@ -78,9 +78,9 @@ struct PendingRequests {
 }
 
 impl Pool {
-    /// The members from before the restart that are not in the pool. Only the first call finds any.
-    pub(super) fn take_missing(&self) -> Vec<(String, std::net::SocketAddr)> {
-        let mut remembered = std::mem::take(&mut *self.shared.remembered.lock());
+    /// The members from before the restart that are not in the pool.
+    pub(super) fn missing(&self) -> Vec<(String, std::net::SocketAddr)> {
+        let mut remembered = self.shared.remembered.clone();
         for member in self.view().iter() {
             remembered.remove(&member.name);
         }
@@ -247,7 +247,7 @@ impl Pool {
             kind: settings.kind,
             handle,
             view: ArcSwap::from_pointee(view),
-            remembered: Mutex::new(remembered),
+            remembered,
             changed,
             waiting,
             direct_packets: Mutex::new(Some(direct_packets)),

@@ -337,9 +337,9 @@ impl Agent {
         Some(self.pool(false)?.view())
     }
 
-    /// The members of the LAN pool from before the restart that gossip has not mentioned since.
-    pub(crate) fn take_missing_members(&self) -> Vec<(String, SocketAddr)> {
-        self.pool(false).map(|lan| lan.take_missing()).unwrap_or_default()
+    /// The members of the LAN pool from before the restart that gossip does not know now.
+    pub(crate) fn missing_members(&self) -> Vec<(String, SocketAddr)> {
+        self.pool(false).map(|lan| lan.missing()).unwrap_or_default()
     }
 
     /// How many of the last 32 answered probes in the LAN pool needed more than their first ping.
