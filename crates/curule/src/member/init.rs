@@ -59,6 +59,11 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
 fn init(invocation: &mut Invocation<'_>) -> Result<(), String> {
     let backup = invocation.parsed.given("restore").map(|path| read_backup(invocation, path)).transpose()?;
     let restored = backup.as_ref().and_then(State::authority);
+    let asked = invocation.parsed.given("datacenter");
+    if let Some(own) = restored.filter(|own| asked.is_some_and(|asked| !asked.eq_ignore_ascii_case(&own.datacenter))) {
+        return Err(format!("the backup is of the datacenter {}, and a restore cannot rename it", own.datacenter));
+    }
+
     let datacenter = restored.map_or(invocation.parsed.text("datacenter"), |authority| &authority.datacenter);
     let place = Place::new(invocation, &Part { is_server: true, datacenter, node: "" })?;
     place.require_own_data_dir()?;
@@ -85,7 +90,7 @@ fn init(invocation: &mut Invocation<'_>) -> Result<(), String> {
     ));
     if !clients.is_empty() {
         invocation.io.say(format_args!(
-            "\nKeep the old servers off, and call the client agents that still run:\n\n    {name} join -token-file={token_file} {}",
+            "\nKeep the old servers off, and call the client agents that still run. They refuse until they have noticed\nthat their servers are gone, so repeat this if it fails:\n\n    {name} join -token-file={token_file} {}",
             clients.join(" ")
         ));
     }
@@ -99,7 +104,7 @@ fn describe_existing(backup: Option<&State>, dirs: &[&Path]) -> Result<&'static 
     };
 
     if dirs.iter().any(|dir| fs::read_to_string(dir.join(RESTORED)).is_ok_and(|restored| restored == name)) {
-        Ok("This server was made from that backup already. Nothing was restored now, and later writes stay.\n")
+        Ok("This server was made from that backup already. Nothing was restored now, and no token was made.\n")
     } else {
         Err("this host is a member already. A restore needs an empty data directory".to_owned())
     }

@@ -336,6 +336,7 @@ fn a_backup_restores_onto_a_new_machine_and_client_agents_follow() {
 
     let repeated = restored.host.set_up("init", &["-restore", &backup]).unwrap();
     assert!(repeated.contains("Nothing was restored now") && repeated.ends_with("=FILE 127.0.0.1"), "{repeated}");
+    assert_refused(restored.host.set_up("init", &["-restore", &backup, "-datacenter=dc2"]), "cannot rename");
     assert_refused(restored.host.set_up("init", &["-restore", &newer]), "needs an empty data directory");
 
     let dead = restored.member(&restored.agent, "c3").unwrap();
