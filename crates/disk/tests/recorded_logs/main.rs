@@ -1,5 +1,5 @@
 //! Replays logs that earlier releases and real Consul servers wrote, and compares the result with the states that they
-//! saved on the way. `tests/upgrades/record.py` makes the recordings.
+//! saved on the way. `record.py` and `record_members.py` in `tests/upgrades` make the recordings.
 //!
 //! If a change makes this fail, it changes the meaning of existing logs. Do not record them again: add a feature level.
 //! `RECORDINGS` names another directory of recordings, for example with more seeds.
@@ -13,10 +13,10 @@ use replica::consul_log::Replay;
 use replica::{
     Configuration, LogStore, MemoryLog, Moment, Probe, Replica, Settings, Timing, Unconnected, codec, restore,
 };
-use state::{Applied, Level, Limits, State};
+use state::{Applied, Command, Level, Limits, State};
 use wire::log_entry;
 
-use crate::recording::{Program, Recording, difference};
+use crate::recording::{Program, Recording, Saved, difference};
 
 macro_rules! levels {
     ($($test:ident: $level:literal,)*) => {
@@ -51,16 +51,47 @@ fn replay_level(level: Level) {
     for recording in Recording::all(&format!("level-{level}")) {
         let (sender, states) = mpsc::channel();
         replay(&*disk::open(recording.dir()).expect("the log is intact"), States(sender));
-        let states: BTreeMap<u64, State> = states.try_iter().map(|state| (state.applied().0, state)).collect();
-
-        for saved in recording.states() {
-            let (_, state) = states.range(..=saved.index).next_back().expect("the replay has passed this index");
-            let expected = codec::read_state(&saved.bytes[..], Limits::default()).expect("the state is intact");
-
-            assert_eq!(state.level(), level);
-            faults.extend(difference(Program::Curule, state, &expected, &saved.name));
-        }
+        faults.extend(differences(&recording, states.try_iter(), level));
     }
+    assert!(faults.is_empty(), "{}", faults.concat());
+}
+
+fn differences(recording: &Recording, states: impl Iterator<Item = State>, level: Level) -> Vec<String> {
+    let states: BTreeMap<u64, State> = states.map(|state| (state.applied().0, state)).collect();
+    let compare = |saved: Saved| {
+        let (_, state) = states.range(..=saved.index).next_back().expect("the replay has passed this index");
+        let expected = codec::read_state(&saved.bytes[..], Limits::default()).expect("the state is intact");
+
+        assert_eq!(state.level(), level);
+        difference(Program::Curule, state, &expected, &saved.name)
+    };
+    recording.states().filter_map(compare).collect()
+}
+
+/// Such a cluster begins with a snapshot, so its server starts on the recorded files.
+#[test]
+fn a_managed_cluster_replays_its_own_log() {
+    let recording = Recording::all("members-11").remove(0);
+    let log = disk::open(recording.dir()).unwrap();
+    let entries = log.entries(log.first_index(), log.last_index() + 1, u64::MAX).unwrap();
+    let kinds = entries.iter().filter_map(|entry| match codec::decode(&entry.data) {
+        Ok(Some(Command::Member(command))) => format!("{command:?}").split('(').next().map(str::to_owned),
+        _ => None,
+    });
+    let all = ["Advance", "Expel", "Forget", "Invite", "Join", "Reissue", "Renew", "Revoke", "Rotate"];
+    assert_eq!(Vec::from_iter(kinds.collect::<BTreeSet<_>>()), all);
+
+    let id = std::fs::read_to_string(recording.dir().join("node-id")).unwrap();
+    let (sender, states) = mpsc::channel();
+    start(log, id.trim(), None, States(sender));
+
+    // The archives of such a small cluster leave out two markers.
+    let archived = states.try_iter().map(|state| {
+        let mut bytes = Vec::new();
+        codec::write_state(&state, &mut bytes).unwrap();
+        codec::read_state(&bytes[..], Limits::default()).unwrap()
+    });
+    let faults = differences(&recording, archived, Level::MEMBERS);
     assert!(faults.is_empty(), "{}", faults.concat());
 }
 
@@ -88,16 +119,19 @@ fn replay(log: &dyn LogStore, probe: States) {
         .append(&log.entries(1, index + 1, u64::MAX).expect("the log is intact"), Some(&hard_state))
         .expect("memory takes it");
     let founding = Some(Configuration::founding(1, [("server".to_owned(), "127.0.0.1:8300".to_owned())]));
+    start(Box::new(store), "server", founding, probe);
+}
+
+fn start(store: Box<dyn LogStore>, id: &str, founding: Option<Configuration>, probe: States) {
     let settings = Settings {
-        id: "server".to_owned(),
+        id: id.to_owned(),
         limits: Limits::default(),
         timing: Timing::of_multiplier(1),
         seed: 1,
         founding,
         asks_first: false,
     };
-    Replica::open(Box::new(store), settings, Moment(1), Box::new(probe), Box::new(Unconnected))
-        .expect("the log can be applied");
+    Replica::open(store, settings, Moment(1), Box::new(probe), Box::new(Unconnected)).expect("the log can be applied");
 }
 
 #[test]
