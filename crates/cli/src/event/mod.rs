@@ -20,7 +20,7 @@ pub const FILTERS: &[Flag] = &[
     Flag::new(
         "service",
         Kind::Text,
-        "Deliver only to nodes with a service whose name matches this regular expression.",
+        "Deliver only to nodes with a service whose name or ID matches this regular expression.",
     ),
     Flag::new("tag", Kind::Text, "With -service: the service must have a tag that matches this regular expression."),
 ];

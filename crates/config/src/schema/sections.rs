@@ -95,7 +95,7 @@ pub(super) static AUTOPILOT: Schema = Schema {
         // Curule's own.
         text("dead_server_last_contact_threshold")
             .about("how long a server must be silent before it is removed without a replacement"),
-        text("last_contact_threshold").about("a server that has not heard from the leader for this long is unhealthy"),
+        text("last_contact_threshold").about("a server whose response is overdue for this long is unhealthy"),
         integer("max_trailing_logs").about("a server that is this many log entries behind is unhealthy"),
         unsigned("min_quorum").about("the leader never removes failed servers below this number of voters"),
         text("server_stabilization_time").about("how long a new server must be healthy before it votes"),
