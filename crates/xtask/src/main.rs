@@ -15,6 +15,7 @@ mod proof;
 mod properties;
 mod python;
 mod release;
+mod results;
 mod rust_tests;
 mod sim;
 mod step;
@@ -55,6 +56,7 @@ const USAGE: &str = "Usage: cargo xtask <command>
   twin                      random and concurrent operations; also against Consul if CONSUL_ORACLE is set
   ui                        checks the web UI, also in a browser
   ui measure                how large and how fast the web UI is
+  results                   writes the benchmark tables and the README's figures from crates/bench/results.md
   screenshots               takes the screenshots of the manual anew
 ";
 
@@ -74,6 +76,7 @@ fn main() -> ExitCode {
         ["python"] => proof::python_only(),
         ["ui"] => proof::ui_only(),
         ["ui", "measure"] => measure_ui(),
+        ["results"] => results::write(),
         ["screenshots"] => screenshots(),
         ["manual"] => proof::manual_only(""),
         ["manual", page] => proof::manual_only(page),
