@@ -14,11 +14,13 @@
 //!
 //! Not here: choosing a server and retrying.
 
+mod conversation;
+mod link;
+
 use std::collections::HashMap;
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -27,21 +29,16 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt as _;
-
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tracing::debug;
-use wire::msgpack;
-use wire::rpc::{Fault, RequestHeader, ResponseHeader};
-use yamux::Mode;
+use wire::rpc::Fault;
 
+use self::conversation::Conversation;
+use self::link::{Lease, Link};
 use super::dialer::{Dialer, Reset};
 use super::first_byte::FirstByte;
-use super::inbox::{Budget, Inbox, Message};
-use super::pulse::Pulse;
-use super::session::{Session, SessionEvent};
-use super::stream::{BoxedStream, MuxStream};
+use super::inbox::Budget;
+use super::stream::BoxedStream;
 use crate::gateways::Gateways;
 use crate::grpc::Channel;
 use crate::tls::TlsError;
@@ -56,14 +53,6 @@ const FAILURES_MAX: u32 = 2;
 const ADDRESSES: usize = 256;
 /// Longer timeouts are clamped to this, to avoid overflowing the clock.
 const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
-/// The maximum number of streams of cancelled calls that are kept until the server closes them.
-const LEAVING_MAX: usize = 64;
-/// The capacity of a session's queue of requests for new streams.
-const STREAM_REQUESTS_MAX: usize = 64;
-/// How often streams that are too old for reuse are closed. Consul logs an error if it has to close them itself.
-const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
-/// A write that is given up may still be on its way, if it has waited this long on a session that is silent.
-const WITHDRAWAL_SILENCE: Duration = Duration::from_millis(600);
 
 /// The limits of a pool.
 #[derive(Clone, Copy, Debug)]
@@ -490,297 +479,5 @@ impl Address {
     fn is_of_use(&self) -> bool {
         let alive = self.sessions.lock().iter().any(|link| link.state.lock().alive);
         alive || self.dialling.try_lock().is_err() || self.paused().is_some()
-    }
-}
-
-/// A session and the task that drives it.
-struct Link {
-    wishes: mpsc::Sender<oneshot::Sender<MuxStream>>,
-    /// Free call slots.
-    room: Arc<Semaphore>,
-    /// Notified when a stream becomes idle.
-    returned: Notify,
-    pulse: Arc<Pulse>,
-    withdrawn: CancellationToken,
-    // Held briefly, and never across an await.
-    state: Mutex<LinkState>,
-}
-
-struct LinkState {
-    alive: bool,
-    /// Whether the session has delivered a response.
-    proven: bool,
-    /// See [`Pool::set_vetted`].
-    is_vetted: bool,
-    calls: usize,
-    /// Those of them that are writes, by [`WriteKind`].
-    writes: [usize; 2],
-    idle: Vec<Conversation>,
-    /// Streams of cancelled calls.
-    leaving: Vec<MuxStream>,
-    used: Instant,
-}
-
-impl LinkState {
-    fn has_room(&self, limits: &PoolLimits, write: Option<WriteKind>) -> bool {
-        let has_other_kind = write.is_some_and(|kind| self.writes.iter().sum::<usize>() > self.writes[kind as usize]);
-        self.alive && self.calls < limits.calls_per_session && !has_other_kind
-    }
-}
-
-impl Link {
-    fn start(stream: BoxedStream, reset: Reset, shared: &Arc<Shared>, address: SocketAddr) -> Arc<Link> {
-        let limits = shared.limits;
-        // Dropped streams count until the session has cleaned them up.
-        let streams_max = limits.calls_per_session.saturating_add(limits.idle_streams).saturating_mul(2);
-        let session = Session::new(stream, Mode::Client, streams_max, limits.keep_alive, limits.keep_alive_timeout);
-
-        let (wishes, wished) = mpsc::channel(STREAM_REQUESTS_MAX);
-        let link = Arc::new(Link {
-            wishes,
-            room: Arc::new(Semaphore::new(limits.calls_per_session)),
-            returned: Notify::new(),
-            pulse: session.pulse(),
-            withdrawn: CancellationToken::new(),
-            state: Mutex::new(LinkState {
-                alive: true,
-                proven: false,
-                is_vetted: false,
-                calls: 0,
-                writes: [0; 2],
-                idle: Vec::new(),
-                leaving: Vec::new(),
-                used: Instant::now(),
-            }),
-        });
-        let turning = Arc::clone(&link);
-        let over = shared.over.clone();
-        let known = shared.address(address);
-        tokio::spawn(async move {
-            let why = turning.turn(session, reset, wished, &limits, over).await;
-            let proven = {
-                let mut state = turning.state.lock();
-                state.alive = false;
-                state.idle.clear();
-                state.leaving.clear();
-                state.proven
-            };
-            debug!(%address, why, "RPC session ended");
-            known.sessions.lock().retain(|link| !Arc::ptr_eq(link, &turning));
-            if !proven {
-                // The server accepted the connection and then closed it. Treat it as unreachable.
-                known.failed(format!("dial tcp {address}: session ended: {why}"));
-            }
-        });
-        link
-    }
-
-    /// Drives the session until it ends, and returns the reason.
-    async fn turn(
-        &self,
-        mut session: Session<BoxedStream>,
-        reset: Reset,
-        mut wished: mpsc::Receiver<oneshot::Sender<MuxStream>>,
-        limits: &PoolLimits,
-        over: CancellationToken,
-    ) -> String {
-        let mut wish: Option<oneshot::Sender<MuxStream>> = None;
-        let mut sweep = pin!(self.sweep(limits.stream_reuse));
-        let mut withdrawn = pin!(self.withdrawn.cancelled());
-        let failure = loop {
-            tokio::select! {
-                () = &mut withdrawn => break "a call was withdrawn".to_owned(),
-                () = over.cancelled() => {
-                    session.close().await;
-                    return "shut down".to_owned();
-                }
-                () = &mut sweep => sweep.set(self.sweep(limits.stream_reuse)),
-                next = wished.recv(), if wish.is_none() => wish = next,
-                happening = session.next(wish.is_some()) => match happening {
-                    SessionEvent::New(stream) => {
-                        if let Some(wish) = wish.take() {
-                            // If the requester is gone, the stream is dropped.
-                            let _ = wish.send(stream);
-                        }
-                    }
-                    // Servers open no streams.
-                    SessionEvent::Opened(stream) => drop(stream),
-                    SessionEvent::Over(why) => break why,
-                    SessionEvent::Tick if self.retire(limits) => {
-                        session.close().await;
-                        return "idle".to_owned();
-                    }
-                    SessionEvent::Tick => {}
-                },
-            }
-        };
-
-        reset.discard_unsent();
-        failure
-    }
-
-    /// Waits until a stream has been idle for a while, then closes those that are too old for reuse.
-    async fn sweep(&self, reuse: Duration) {
-        self.returned.notified().await;
-        sleep(SWEEP_INTERVAL).await;
-        for mut conversation in self.state.lock().idle.extract_if(.., |idle| idle.sent.elapsed() >= reuse) {
-            conversation.stream.end();
-        }
-    }
-
-    /// The idle stream that was used last, unless the server might close it before a call arrives.
-    fn reusable(&self, reuse: Duration) -> Option<Conversation> {
-        let mut state = self.state.lock();
-        while let Some(mut conversation) = state.idle.pop() {
-            if conversation.sent.elapsed() < reuse && conversation.stream.is_quiet() {
-                return Some(conversation);
-            }
-            conversation.stream.end();
-        }
-        None
-    }
-
-    /// Retires the session if it has been idle for too long. Returns whether it did.
-    fn retire(&self, limits: &PoolLimits) -> bool {
-        let mut state = self.state.lock();
-        state.leaving.retain_mut(|stream| !stream.is_drained());
-        if state.calls > 0 || state.used.elapsed() < limits.idle_session {
-            return false;
-        }
-        state.alive = false;
-        // An idle timeout does not count as a failure.
-        state.proven = true;
-        for mut conversation in state.idle.drain(..) {
-            conversation.stream.end();
-        }
-        true
-    }
-
-    fn lease(self: &Arc<Link>, limits: &PoolLimits, write: Option<WriteKind>) -> Option<Lease> {
-        let mut state = self.state.lock();
-        if !state.alive {
-            return None;
-        }
-        state.calls += 1;
-        write.into_iter().for_each(|kind| state.writes[kind as usize] += 1);
-        let idle_streams = limits.idle_streams;
-        Some(Lease { link: Arc::clone(self), room: None, conversation: None, idle_streams, write })
-    }
-
-    /// A new stream; `None` if the session is over.
-    async fn open(&self) -> Option<MuxStream> {
-        let (wish, stream) = oneshot::channel();
-        self.wishes.send(wish).await.ok()?;
-        stream.await.ok()
-    }
-
-    /// Records that a response arrived.
-    fn proven(&self, shared: &Shared, address: SocketAddr) {
-        let first = !std::mem::replace(&mut self.state.lock().proven, true);
-        if first {
-            *shared.address(address).trouble.lock() = DialFailures::default();
-        }
-    }
-}
-
-/// A session slot reserved for one call. Dropping it returns its stream to the session.
-struct Lease {
-    link: Arc<Link>,
-    /// One of the call slots of the link.
-    room: Option<OwnedSemaphorePermit>,
-    conversation: Option<Conversation>,
-    idle_streams: usize,
-    write: Option<WriteKind>,
-}
-
-impl Drop for Lease {
-    fn drop(&mut self) {
-        let mut state = self.link.state.lock();
-        state.calls -= 1;
-        self.write.into_iter().for_each(|kind| state.writes[kind as usize] -= 1);
-        state.used = Instant::now();
-        let Some(Conversation { mut stream, inbox, calls, sent, at }) = self.conversation.take() else { return };
-
-        let is_withdrawn = self.write.is_some()
-            && at == StreamState::AwaitingResponse
-            && sent.elapsed().min(self.link.pulse.silence()) >= WITHDRAWAL_SILENCE;
-        if is_withdrawn && state.writes[WriteKind::Single as usize] == 0 {
-            state.alive = false;
-            self.link.withdrawn.cancel();
-        }
-
-        match at {
-            StreamState::Idle if state.alive && state.idle.len() < self.idle_streams && inbox.is_empty() => {
-                state.idle.push(Conversation { stream, inbox, calls, sent, at });
-                self.link.returned.notify_one();
-            }
-            StreamState::Idle | StreamState::Finished => stream.end(),
-            // Compat: Consul logs and counts a reset stream as an error, but not a closed one. A server writing a long
-            // response to a closed stream would block forever, so a limited number of such streams are drained.
-            StreamState::AwaitingResponse if state.alive && state.leaving.len() < LEAVING_MAX => {
-                stream.end();
-                state.leaving.push(stream);
-            }
-            // Dropping the stream resets it.
-            StreamState::AwaitingResponse => {}
-        }
-    }
-}
-
-/// A stream that carries calls one after another.
-struct Conversation {
-    stream: MuxStream,
-    inbox: Inbox,
-    /// The number of the last call.
-    calls: u64,
-    /// When the last call was sent.
-    sent: Instant,
-    at: StreamState,
-}
-
-/// The state of a conversation.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum StreamState {
-    /// The stream can carry another call.
-    Idle,
-    /// At least part of a call has been sent.
-    AwaitingResponse,
-    /// The stream cannot be reused, and no response is pending.
-    Finished,
-}
-
-impl Conversation {
-    fn new(stream: MuxStream, budget: Budget) -> Conversation {
-        Conversation { stream, inbox: Inbox::new(budget), calls: 0, sent: Instant::now(), at: StreamState::Idle }
-    }
-
-    /// Sends a call. The server ignores incomplete calls.
-    async fn ask(&mut self, method: &str, args: &[u8]) -> Result<(), CallError> {
-        self.calls += 1;
-        self.sent = Instant::now();
-        let header = RequestHeader { service_method: method.to_owned(), seq: self.calls };
-        let mut request = Vec::with_capacity(64 + method.len() + args.len());
-        msgpack::write_to(&mut request, &header).map_err(|_| CallError::Closed { never_sent: true })?;
-        request.extend_from_slice(args);
-        self.at = StreamState::AwaitingResponse;
-        self.stream.write_all(&request).await.map_err(|_| CallError::Closed { never_sent: true })
-    }
-
-    /// Waits for the response: a body or an error message.
-    async fn answer(&mut self) -> Result<Result<Bytes, Fault>, CallError> {
-        const BROKEN: CallError = CallError::Closed { never_sent: false };
-        let Ok(Message { header, body }) = self.inbox.next(&mut self.stream, None).await else { return Err(BROKEN) };
-        let Ok(header) = msgpack::from_slice::<ResponseHeader>(&header) else { return Err(BROKEN) };
-        if header.seq != self.calls {
-            return Err(BROKEN);
-        }
-        if header.error.is_empty() {
-            self.at = StreamState::Idle;
-            return Ok(Ok(body));
-        }
-        // Compat: Consul closes the stream after some errors but not others, with no way to tell which. Its own pool
-        // never reuses a stream after an error.
-        self.at = StreamState::Finished;
-        Ok(Err(Fault { text: header.error, kind: header.error_kind }))
     }
 }
