@@ -323,7 +323,7 @@ impl Pool {
     /// Opens a snapshot connection and sends the request. Shutting it down closes only the write half, so the server
     /// sees the end of the archive and can still respond.
     pub async fn snapshot(&self, address: SocketAddr, first_message: Vec<u8>) -> io::Result<BoxedStream> {
-        let mut stream = self.shared.dial(address, FirstByte::Snapshot).await?;
+        let (mut stream, _) = self.shared.dial(address, FirstByte::Snapshot).await?;
         self.note_sending();
         stream.write_all(&first_message).await?;
         stream.flush().await?;
@@ -337,13 +337,13 @@ impl Pool {
 
     /// Opens a raft connection.
     pub async fn raft(&self, address: SocketAddr) -> io::Result<BoxedStream> {
-        self.shared.dial(address, FirstByte::Raft).await
+        Ok(self.shared.dial(address, FirstByte::Raft).await?.0)
     }
 
     /// Opens a gRPC connection.
     pub async fn grpc(&self, address: SocketAddr) -> io::Result<BoxedStream> {
         self.note_sending();
-        self.shared.dial(address, FirstByte::Grpc).await
+        Ok(self.shared.dial(address, FirstByte::Grpc).await?.0)
     }
 
     /// The gRPC connection that all calls to this address share.
@@ -377,7 +377,7 @@ impl Pool {
             return Err(CallError::Unreachable(text));
         }
         // Boxed, so that a call that waits does not keep room for a TLS handshake.
-        let dialled = timeout_at(deadline, Box::pin(self.shared.dial_session(address))).await;
+        let dialled = timeout_at(deadline, Box::pin(self.shared.dial(address, FirstByte::Session))).await;
         let (stream, reset) = match dialled {
             Ok(Ok(dialled)) => dialled,
             Ok(Err(error)) => {
@@ -408,14 +408,8 @@ impl Shared {
     }
 
     /// Connects and sends the protocol byte.
-    async fn dial(&self, address: SocketAddr, kind: FirstByte) -> io::Result<BoxedStream> {
-        tokio::time::timeout(self.limits.dial_timeout, self.dialer.dial(address, kind))
-            .await
-            .map_err(io::Error::from)?
-    }
-
-    async fn dial_session(&self, address: SocketAddr) -> io::Result<(BoxedStream, Reset)> {
-        tokio::time::timeout(self.limits.dial_timeout, self.dialer.dial_resettable(address, FirstByte::Session)).await?
+    async fn dial(&self, address: SocketAddr, kind: FirstByte) -> io::Result<(BoxedStream, Reset)> {
+        tokio::time::timeout(self.limits.dial_timeout, self.dialer.dial_resettable(address, kind)).await?
     }
 }
 
