@@ -78,7 +78,8 @@ class Agent:
         self.process.wait()
 
     def ready(self):
-        wait_until(f"{self.name} is in the catalog", lambda: self.get(f"health/node/{self.name}"))
+        # A new leader of Consul answers default reads while it still applies its log. A consistent read waits for that.
+        wait_until(f"{self.name} is in the catalog", lambda: self.get(f"health/node/{self.name}?consistent"))
         wait_until(f"{self.name} accepts tokens", lambda: self.get("agent/self"))
         return self
 
