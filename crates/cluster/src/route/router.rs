@@ -22,8 +22,9 @@ const BACKOFF: Backoff = Backoff::millis(20, 500);
 /// A server that closed its connection may need this fraction of `rpc_hold_timeout` to restart. Compat: the longest
 /// first pause of Consul.
 const RESTART_PART: u32 = 16;
-/// A write is not abandoned sooner, unless its server is a silent former leader. This covers the timeout for connecting, so a write that was never sent moves to
-/// another server instead of failing. And a leader that hands over has time to answer.
+/// A write is not abandoned sooner, unless its server is a silent former leader. This covers the timeout for
+/// connecting, so a write that was never sent moves to another server instead of failing. And a leader that hands over
+/// has time to answer.
 const WRITE_WAIT_MIN: Duration = Duration::from_secs(11);
 
 /// What the router knows about a call.

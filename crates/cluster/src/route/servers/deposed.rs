@@ -9,10 +9,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Servers;
+use crate::Backoff;
 use crate::rpc::{self, RpcClient};
 
 /// A call may take this long before its server is pinged. The silence is then known when the election ends.
@@ -22,6 +23,8 @@ const SILENCE: Duration = Duration::from_millis(400);
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
 /// For this long after an election, new calls may still go to the former leader.
 const AFTERMATH: Duration = Duration::from_secs(3);
+/// The pauses between the questions of a new agent for the leader.
+const FIRST_LEADER: Backoff = Backoff::millis(500, 30_000);
 
 /// The last ping of each server.
 #[derive(Debug, Default)]
@@ -79,24 +82,41 @@ impl Pings {
     }
 }
 
-/// The last election that gossip has announced.
+/// The last election that gossip has announced, or the leader that a server has named before that.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Election {
     at: Instant,
     leader: SocketAddr,
-    /// `None` if this agent has not known the leader.
+    /// `None` if this agent has not known the leader. Its writes then wait as long as at any other silent server.
     former: Option<SocketAddr>,
 }
 
 impl Election {
-    fn may_have_deposed(&self, server: SocketAddr, call_began: Instant) -> bool {
-        self.leader != server && self.former.is_none_or(|former| former == server) && call_began < self.at + AFTERMATH
+    fn has_deposed(&self, server: SocketAddr, call_began: Instant) -> bool {
+        self.leader != server && self.former == Some(server) && call_began < self.at + AFTERMATH
     }
 }
 
 impl Servers {
     pub(crate) fn pings(&self) -> &Pings {
         &self.0.pings
+    }
+
+    /// Asks for the leader until it is known. Gossip announces only the winner of an election, not whom it has deposed.
+    pub(super) async fn learn_first_leader(&self, client: &RpcClient) {
+        let mut failures = 0;
+        while self.0.election.borrow().is_none() {
+            self.any().await;
+            let named = OptionFuture::from(self.pick().map(|server| client.leader_named_by(server, PING_TIMEOUT)));
+            if let Some(leader) = named.await.flatten().and_then(|named| named.parse().ok()) {
+                return self.0.election.send_modify(|last| {
+                    last.get_or_insert(Election { at: Instant::now(), leader, former: None });
+                });
+            }
+
+            failures += 1;
+            sleep(FIRST_LEADER.pause(failures, rand::random())).await;
+        }
     }
 
     /// Call this when gossip announces a new leader. The old one may be our server, and frozen or cut off.
@@ -122,8 +142,7 @@ impl Servers {
         Box::pin(async move {
             let began = Instant::now();
             let deposed = async {
-                let is_deposed =
-                    |last: &Option<Election>| last.is_some_and(|last| last.may_have_deposed(server, began));
+                let is_deposed = |last: &Option<Election>| last.is_some_and(|last| last.has_deposed(server, began));
                 // The sender lives as long as this list.
                 let _ = self.0.election.subscribe().wait_for(is_deposed).await;
             };
@@ -148,11 +167,11 @@ mod tests {
         let at = Instant::now();
         let deposed = |former: Option<u16>, began| {
             let election = Election { at, leader: server(1), former: former.map(server) };
-            [1, 2, 3].map(|port| election.may_have_deposed(server(port), began))
+            [1, 2, 3].map(|port| election.has_deposed(server(port), began))
         };
 
         assert_eq!(deposed(Some(2), at), [false, true, false]);
-        assert_eq!(deposed(None, at), [false, true, true]);
+        assert_eq!(deposed(None, at), [false; 3]);
         assert_eq!(deposed(Some(2), at + AFTERMATH), [false; 3]);
     }
 }

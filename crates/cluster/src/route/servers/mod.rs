@@ -163,7 +163,12 @@ impl Route {
     /// Keeps a client agent on a server that responds, and spreads agents over the servers. `members` returns the size
     /// of the gossip pool.
     pub(crate) async fn tend(&self, servers: &Servers, members: impl Fn() -> usize) {
-        tokio::join!(self.rebalance(servers, members), self.check_doubted(servers), self.follow_leader(servers));
+        tokio::join!(
+            self.rebalance(servers, members),
+            self.check_doubted(servers),
+            self.follow_leader(servers),
+            servers.learn_first_leader(&self.client),
+        );
     }
 
     /// Shuffles the servers regularly. The first one in the new order that answers a ping is used from then on.
