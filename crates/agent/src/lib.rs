@@ -121,6 +121,8 @@ struct Shared {
     sync_lag: watch::Sender<Duration>,
     /// Whether ACLs have filtered the last comparison.
     sees_too_little: AtomicBool,
+    /// See [`cluster::rpc::Stamp::writer`].
+    stamp_writer: u64,
     /// Changes when a service or its exposed checks may have changed.
     version: watch::Sender<u64>,
     /// The last such version whose proxies have got their central defaults, as far as the servers have answered.
@@ -163,6 +165,7 @@ impl Agent {
             exhausted: Notify::new(),
             sync_lag: watch::Sender::default(),
             sees_too_little: AtomicBool::new(false),
+            stamp_writer: rand::random(),
             compare: Notify::new(),
             version: watch::Sender::new(0),
             completed: watch::Sender::new(0),

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use acl::Authorizer;
 use cluster::Error;
+use cluster::rpc::Stamp;
 use futures_util::future::OptionFuture;
 use local::Source;
 use local::owner::Input;
@@ -113,9 +114,10 @@ async fn list(agent: &Agent, latest: bool) -> Result<Listing, Error> {
 
 /// Makes one write.
 pub(crate) async fn write(agent: Agent, call: Call) -> Input {
-    let Call { number, action, command, token, second_token } = call;
+    let Call { number, epoch, action, command, token, second_token } = call;
     let cluster = agent.cluster().clone().urgent();
-    let send = async |command, token| cluster.write(command, &agent.acting_as(&token)?).await;
+    let stamp = Some(Stamp { writer: agent.shared.stamp_writer, epoch });
+    let send = async |command, token| cluster.write_stamped(command, stamp, &agent.acting_as(&token)?).await;
     let second = second_token.map(|token| (command.clone(), token));
     let written = match (send(command, token).await, second) {
         (Err(error), Some((command, token))) if outcome_of(&error) == Outcome::Denied => send(command, token).await,

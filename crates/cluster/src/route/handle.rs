@@ -19,7 +19,7 @@ use state::{Command, Outcome, ReadSet, State, Topic};
 use super::call::{Attempt, Request};
 use crate::rpc::audit::{self, Audit, Object, Protocol};
 use crate::rpc::versions::{ServerVersions, Version};
-use crate::rpc::{self, RpcClient};
+use crate::rpc::{self, RpcClient, Stamp};
 use crate::{Error, LocalServer, MethodSpec, Servers};
 
 /// Where commands and queries go.
@@ -209,11 +209,21 @@ impl Route {
     }
 
     /// Replicates a command and returns its outcome.
-    ///
-    /// The future has several kilobytes. It is boxed, so that those of the callers stay small and cheap to move.
     pub fn write<'a>(
         &'a self,
         command: Command,
+        may: &'a Arc<dyn Authorizer>,
+    ) -> BoxFuture<'a, Result<Outcome, Error>> {
+        self.write_stamped(command, None, may)
+    }
+
+    /// Like `write`, but the leader refuses the command if it has seen a later stamp.
+    ///
+    /// The future has several kilobytes. It is boxed, so that those of the callers stay small and cheap to move.
+    pub fn write_stamped<'a>(
+        &'a self,
+        command: Command,
+        stamp: Option<Stamp>,
         may: &'a Arc<dyn Authorizer>,
     ) -> BoxFuture<'a, Result<Outcome, Error>> {
         Box::pin(async move {
@@ -225,8 +235,11 @@ impl Route {
             audit::report(|| Object::of_command(command));
             let attempt = |attempt| async move {
                 match attempt {
-                    Attempt::Here(server, may) => server.write(command.clone(), &*may).await,
-                    Attempt::There(remote) => remote.write(spec, command).await,
+                    Attempt::Here(server, may) => {
+                        server.check_stamp(stamp)?;
+                        server.write(command.clone(), &*may).await
+                    }
+                    Attempt::There(remote) => remote.write(spec, command, stamp).await,
                 }
             };
             self.call(Request::new(spec, may), attempt).await

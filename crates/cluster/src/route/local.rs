@@ -21,6 +21,7 @@ use super::relay;
 use super::router::{Leader, View};
 use super::servers::{Expected, Hearsay, Pings, Vetter};
 use crate::rpc::audit::{self, Object};
+use crate::rpc::fence::{Fence, Stamp};
 use crate::rpc::limits::{RequestLimiter, RequestLimits};
 use crate::rpc::{self, AnyRpcQuery, RpcClient, RpcQuery};
 use crate::{Error, MethodSpec};
@@ -41,6 +42,7 @@ pub(super) struct Parts {
     pub vetter: Vetter,
     pub pings: Pings,
     pub hearsay: Hearsay,
+    fence: parking_lot::Mutex<Fence>,
     /// The calls of other agents that they could not repeat. It is closed when the server stops.
     writes: TaskTracker,
     /// Whether this server has left the cluster and is about to stop.
@@ -73,6 +75,7 @@ impl LocalServer {
             vetter: Vetter::default(),
             pings: Pings::default(),
             hearsay: Hearsay::default(),
+            fence: parking_lot::Mutex::default(),
             writes: TaskTracker::new(),
             has_left: AtomicBool::new(false),
             times_all_calls: AtomicBool::new(false),
@@ -139,6 +142,11 @@ impl LocalServer {
             Some(None) => self.parts.hearsay.leader().map_or(Leader::Unknown, Leader::Other),
         };
         View::Server { leads, leader, has_left: self.parts.has_left.load(Ordering::Relaxed) }
+    }
+
+    /// Refuses a write that a newer one of its agent has overtaken. Propose the write without waiting after this.
+    pub(crate) fn check_stamp(&self, stamp: Option<Stamp>) -> Result<(), Error> {
+        stamp.map_or(Ok(()), |stamp| self.parts.fence.lock().admit(stamp))
     }
 
     /// Like [`Server::write`], but with the audit log, the timer and the [`WriteGuard`].

@@ -22,7 +22,7 @@ use wire::rpc::Empty;
 use super::envelope::{AnyRpcQuery, Options, pack_query};
 use super::limits::CallLimiter;
 use super::versions::ServerVersions;
-use super::{Fields, RENEW, commands};
+use super::{Fields, RENEW, Stamp, commands, with_fields};
 use crate::{Error, MethodSpec};
 
 /// Calls remote servers over a connection pool.
@@ -129,8 +129,18 @@ impl Remote {
         self.send(query.spec(), args.map_err(Error::other)?, self.client.read_timeout(options)).await
     }
 
-    pub(crate) async fn write(&self, spec: &MethodSpec, command: &Command) -> Result<Outcome, Error> {
-        let body = self.send_with_token(spec, commands::pack(command)).await?;
+    pub(crate) async fn write(
+        &self,
+        spec: &MethodSpec,
+        command: &Command,
+        stamp: Option<Stamp>,
+    ) -> Result<Outcome, Error> {
+        let args = commands::pack(command).and_then(|args| match stamp {
+            Some(stamp) => with_fields(&args, Fields::of("SyncStamp", &stamp)?),
+            None => Ok(args),
+        });
+
+        let body = self.send_with_token(spec, args).await?;
         commands::unpack_outcome(command, &body).map_err(|error| unfit(&error))
     }
 

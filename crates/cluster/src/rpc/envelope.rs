@@ -13,7 +13,7 @@ use state::{Error, Index};
 use wire::msgpack::{self, RawValue};
 
 use super::query_specs::DeclaredQuery;
-use super::{Discovery, Recipient};
+use super::{Discovery, Recipient, Stamp};
 use crate::{Cost, MethodSpec};
 
 /// The fields of a struct on the wire, by name.
@@ -207,6 +207,9 @@ pub(crate) struct Options {
     pub source: Origin,
     #[serde(skip_serializing)]
     pub agent: Origin,
+    /// Only decoded. Boxed, because each parked query holds these options.
+    #[serde(skip_serializing)]
+    pub sync_stamp: Option<Box<Stamp>>,
 }
 
 /// The part of `structs.QuerySource` that matters for cross-datacenter requests.

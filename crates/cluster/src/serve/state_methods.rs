@@ -200,6 +200,8 @@ fn write(spec: &'static MethodSpec, decode: Decode) -> Method {
             Command::PreparedQuery(request) => request.query.id.clone(),
             _ => String::new(),
         };
+
+        call.server().check_stamp(call.options.sync_stamp.as_deref().copied())?;
         let outcome = call.server().write(command, &**may).await?;
         pack_outcome(&id, spec, outcome).map_err(|error| unreadable(&error))
     })

@@ -72,6 +72,8 @@ impl fmt::Debug for Token {
 pub struct Call {
     /// Names the call in its outcome.
     pub number: u64,
+    /// It is higher than that of any call that has failed without a response.
+    pub epoch: u64,
     pub action: Action,
     pub command: Command,
     /// The second token is tried if the first one is denied.
@@ -132,7 +134,7 @@ impl Outcome {
 impl Call {
     fn new(action: Action, command: Command, token: Token, second_token: Option<Token>) -> Self {
         let second_token = second_token.filter(|second| *second != token);
-        Call { number: 0, action, command, token, second_token }
+        Call { number: 0, epoch: 0, action, command, token, second_token }
     }
 
     pub(super) fn node(node: &Node) -> Self {

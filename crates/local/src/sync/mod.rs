@@ -233,6 +233,7 @@ impl Sync {
             }
             self.last_call += 1;
             call.number = self.last_call;
+            call.epoch = self.epoch;
             self.calls.insert(call.number, (sent, self.epoch));
             effects.push(Effect::Write(Box::new(call)));
         }
