@@ -1,9 +1,14 @@
 //! `join` and `force-leave`: add members to the gossip pools and remove failed ones.
 
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
 use go::flags::{Flag, Kind};
 
 use crate::client::{CLIENT, PARTITION, Path, Request};
 use crate::{Command, CommandError, Exit, Invocation};
+
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) const JOIN: Command = Command {
     path: "join",
@@ -12,7 +17,14 @@ pub(super) const JOIN: Command = Command {
     about: "Makes the running agent join the cluster of the agents at the given addresses. One of them\nis enough to meet \
             all the others. Without a port, the agent's own gossip port is meant.",
     flags: &[
-        &[Flag::new("wan", Kind::Bool, "Join the pool of the servers of all datacenters; the agent must be a server.")],
+        &[
+            Flag::new("retry-for", Kind::Duration, "Try again for this long while no address can be joined."),
+            Flag::new(
+                "wan",
+                Kind::Bool,
+                "Join the pool of the servers of all datacenters; the agent must be a server.",
+            ),
+        ],
         CLIENT,
         PARTITION,
     ],
@@ -41,24 +53,49 @@ fn join(invocation: &mut Invocation<'_>) -> Exit {
     if addresses.is_empty() {
         return Err(CommandError::with_help("At least one address to join must be specified."));
     }
-    let wan = invocation.parsed.bool("wan");
+    let patience = invocation.duration("retry-for").to_std();
     invocation.connect()?;
+
+    let started = Instant::now();
+    let mut failures = BTreeSet::new();
+    loop {
+        let joined = join_each(invocation, &addresses, &mut failures)?;
+        if joined > 0 {
+            invocation.io.say(format_args!("Successfully joined cluster by contacting {joined} nodes."));
+            return Ok(0);
+        }
+        if started.elapsed() >= patience {
+            return Err("Failed to join any nodes.".into());
+        }
+        invocation.block_on(async |_| tokio::time::sleep(RETRY_PAUSE).await)?;
+    }
+}
+
+/// Returns how many addresses were joined. It prints only the failures that are not in `printed` yet.
+fn join_each(
+    invocation: &mut Invocation<'_>,
+    addresses: &[String],
+    printed: &mut BTreeSet<String>,
+) -> Result<usize, CommandError> {
+    let earlier = std::mem::take(printed);
     let mut joined = 0;
     for address in addresses {
-        let mut request = Request::put(Path::to("/v1/agent/join/", &address));
-        if wan {
+        let mut request = Request::put(Path::to("/v1/agent/join/", address));
+        if invocation.parsed.bool("wan") {
             request = request.with("wan", "1");
         }
-        match invocation.attempt(request)? {
-            Ok(_) => joined += 1,
-            Err(failure) => invocation.io.complain(format_args!("Error joining address '{address}': {failure}")),
+
+        let Err(failure) = invocation.attempt(request)? else {
+            joined += 1;
+            continue;
+        };
+        let line = format!("Error joining address '{address}': {failure}");
+        if !earlier.contains(&line) {
+            invocation.io.complain(&line);
         }
+        printed.insert(line);
     }
-    if joined == 0 {
-        return Err("Failed to join any nodes.".into());
-    }
-    invocation.io.say(format_args!("Successfully joined cluster by contacting {joined} nodes."));
-    Ok(0)
+    Ok(joined)
 }
 
 fn force_leave(invocation: &mut Invocation<'_>) -> Exit {

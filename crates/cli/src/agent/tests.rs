@@ -156,6 +156,19 @@ fn services_are_registered_from_flags_and_files() {
 }
 
 #[test]
+fn join_can_repeat_until_an_address_accepts() {
+    let asked = std::sync::atomic::AtomicUsize::new(0);
+    let agent = FakeAgent::new(move |_| match asked.fetch_add(1, std::sync::atomic::Ordering::Relaxed) {
+        0 | 1 => Reply::new(500, "not yet"),
+        _ => Reply::ok(""),
+    });
+
+    let joined = agent.run(&["join", "-retry-for=1m", "a"]);
+    assert_eq!((joined.code, agent.lines().len()), (0, 3));
+    assert_eq!(joined.err, "Error joining address 'a': Unexpected response code: 500 (not yet)\n");
+}
+
+#[test]
 fn join_and_force_leave() {
     let agent = FakeAgent::new(|asked| {
         let is_odd = asked.path.ends_with("/nope");
