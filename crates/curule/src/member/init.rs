@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use agent::member::{Files, Stored};
@@ -16,10 +16,12 @@ use cluster::features::member::{new_gossip_key, new_key, new_token_ids};
 use go::flags::{Flag, Kind};
 use server::wall_clock;
 use state::acl::admit::FreshIds;
+use state::catalog::Node;
 use state::member::{Authority, Founding, Grant, found, key_id, self_signed};
 use state::{Index, Level, Limits, State};
 
 use super::place::{FLAGS, Part, Place, block_on, failed};
+use super::{DEFAULT_GOSSIP_PORT, GOSSIP_PORT_KEY};
 
 /// Shorter certificates would keep the leader busy with renewals.
 const CERTIFICATE_SECONDS_MIN: u64 = 20;
@@ -70,7 +72,8 @@ fn init(invocation: &mut Invocation<'_>) -> Result<(), String> {
 
     let draft = Draft(place.files().dir.join("draft"));
     let mut report = String::new();
-    let clients = backup.as_ref().map(client_addresses).unwrap_or_default();
+    let own_port = place.runtime.addresses.serf_lan_advertise.port();
+    let clients = backup.as_ref().map(|backup| client_addresses(backup, own_port)).unwrap_or_default();
     match place.files().stored()?.or(draft.files().stored()?) {
         Some(Stored { grant, .. }) => {
             super::check(&place.runtime, &place.node_id, &grant)?;
@@ -90,7 +93,8 @@ fn init(invocation: &mut Invocation<'_>) -> Result<(), String> {
     ));
     if !clients.is_empty() {
         invocation.io.say(format_args!(
-            "\nKeep the old servers off, and call the client agents that still run. They refuse until they have noticed\nthat their servers are gone, so repeat this if it fails:\n\n    {name} join -token-file={token_file} {}",
+            "\nKeep the old servers off, and call the client agents that still run. They accept once they have noticed\n\
+             that their servers are gone:\n\n    {name} join -retry-for=5m -token-file={token_file} {}",
             clients.join(" ")
         ));
     }
@@ -114,11 +118,20 @@ fn name_of(backup: &State) -> String {
     format!("{} {}\n", backup.authority().map_or("", |authority| &authority.cluster), backup.applied().0)
 }
 
-fn client_addresses(backup: &State) -> Vec<String> {
+fn client_addresses(backup: &State, own_port: u16) -> Vec<String> {
     let nodes = backup.members().filter(|it| !it.is_server).filter_map(|member| backup.node_by_name(&member.name));
-    let addresses: BTreeSet<IpAddr> = nodes.filter_map(|node| node.address.parse().ok()).collect();
+    let addresses: BTreeSet<String> = nodes.flat_map(|node| gossip_addresses(node, own_port)).collect();
 
-    addresses.iter().take(ADDRESSES_MAX).map(IpAddr::to_string).collect()
+    addresses.into_iter().take(ADDRESSES_MAX).collect()
+}
+
+/// Without the key, the port is the default. But older agents store no key, and may have this server's port.
+fn gossip_addresses(node: &Node, own_port: u16) -> Vec<String> {
+    let Ok(host) = node.address.parse::<IpAddr>() else { return Vec::new() };
+    let stored = node.meta.as_ref().and_then(|meta| meta.get(GOSSIP_PORT_KEY)?.parse().ok());
+    let ports = stored.map_or(vec![DEFAULT_GOSSIP_PORT, own_port], |port| vec![port]);
+
+    ports.into_iter().map(|port| SocketAddr::new(host, port).to_string()).collect()
 }
 
 fn read_backup(invocation: &Invocation<'_>, path: &str) -> Result<State, String> {

@@ -48,6 +48,11 @@ offline_discovery {
 }
 "#;
 
+/// The node metadata in which a client agent names its gossip port, so that a backup has it.
+pub(crate) const GOSSIP_PORT_KEY: &str = "consul-gossip-port";
+/// This port is left out, because DNS answers carry node metadata.
+pub(crate) const DEFAULT_GOSSIP_PORT: u16 = 8301;
+
 fn host(runtime: &Runtime, node_id: &str, invitation: Option<Ticket>) -> Host {
     let addresses = Addresses {
         rpc: runtime.addresses.rpc_advertise.to_string(),

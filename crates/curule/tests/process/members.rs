@@ -309,6 +309,27 @@ fn a_host_that_has_missed_rotations_returns_by_itself() {
 }
 
 #[test]
+fn the_command_that_a_restore_prints_brings_client_agents_back() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let (_host, client) = founder.add("c1", &[]);
+    wait_until("the node is synced", || founder.get(&client, "/v1/catalog/node/c1").text().contains("gossip-port"));
+    let backup = founder.host.home.path().join("backup.snap").display().to_string();
+    founder.order(&["snapshot", "save", &backup]).unwrap();
+
+    let restored = Founder::new(Host::new("s9"), &["-restore", &backup]);
+    let printed = restored.host.set_up("init", &["-restore", &backup]).unwrap();
+    let token_file = restored.host.home.path().join("admin.token").display().to_string();
+    let line = printed.lines().last().unwrap().replace("FILE", &token_file);
+    let address = format!("-http-addr={}", restored.host.http);
+    let mut words: Vec<&str> = line.split_whitespace().skip(1).collect();
+    words.insert(1, &address);
+
+    founder.agent.crash();
+    curule(&words).unwrap();
+    restored.await_current(&restored.agent, "c1");
+}
+
+#[test]
 fn a_backup_restores_onto_a_new_machine_and_client_agents_follow() {
     let founder = Founder::new(Host::new("s1"), &[]);
     let (_host, client) = founder.add("c1", &["-service=web"]);
@@ -335,7 +356,7 @@ fn a_backup_restores_onto_a_new_machine_and_client_agents_follow() {
     let restored = Founder::new(machine, &["-restore", &backup]);
 
     let repeated = restored.host.set_up("init", &["-restore", &backup]).unwrap();
-    assert!(repeated.contains("Nothing was restored now") && repeated.ends_with("=FILE 127.0.0.1"), "{repeated}");
+    assert!(repeated.contains("Nothing was restored now"), "{repeated}");
     assert_refused(restored.host.set_up("init", &["-restore", &backup, "-datacenter=dc2"]), "cannot rename");
     assert_refused(restored.host.set_up("init", &["-restore", &newer]), "needs an empty data directory");
 
