@@ -5,6 +5,7 @@
 mod debian;
 mod image;
 mod man;
+mod manual;
 mod others;
 mod tree;
 
@@ -14,6 +15,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result};
 
+use self::manual::add_manual;
 pub(crate) use self::others::for_other;
 use self::tree::{FILE, PROGRAM, Tree};
 use crate::install::debian_packages;
@@ -89,16 +91,4 @@ fn installed_files(binary: &Path, emulator: &[&str]) -> Result<Tree> {
         root.link(link, target)?;
     }
     Ok(root)
-}
-
-/// `prefix` is empty, or ends with a slash.
-fn add_manual(root: &Tree, prefix: &str) -> Result<()> {
-    // The manual links to all of these.
-    let pages = ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "SECURITY.md", "LICENSE", "docs", "examples"];
-    for page in
-        output(Command::new("find").args(pages).args(["-type", "f", "-not", "-path", "*/__pycache__/*"]))?.lines()
-    {
-        root.copy(page, &format!("{prefix}{page}"), FILE)?;
-    }
-    Ok(())
 }
