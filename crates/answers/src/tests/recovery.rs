@@ -10,6 +10,7 @@ use wire::msgpack;
 
 use super::{Rig, read};
 use crate::chunks::Chunked;
+use crate::outage::report::{Health, Report};
 use crate::outage::{Heard, Member, Peers, Presence};
 use crate::{Found, Input, Outcome, Question, Read, Response, Shape};
 
@@ -44,15 +45,17 @@ impl Rig {
         self.begin(Read { question: Arc::new(question(HealthFilter::OnlyPassing)), ..read("", 0) });
     }
 
-    /// The catalog has one instance on "a", whose `serfHealth` has this status.
-    fn serve(&mut self, status: &str) {
+    /// The catalog has one instance on "a". Its `serfHealth` and its own check have these statuses.
+    fn serve(&mut self, gossip: &str, own: &str) {
         let asked = Arc::clone(&self.calls[0].parts[0].question);
         let Shape::Instances(query) = &asked.shape else { panic!("it is a health lookup") };
-        let check = HealthCheck { check_id: SERF_HEALTH.into(), status: status.into(), ..HealthCheck::default() };
+        let check = |id: &str, status: &str| {
+            Arc::new(HealthCheck { check_id: id.into(), status: status.into(), ..HealthCheck::default() })
+        };
         let mut rows = vec![CheckServiceNode {
             node: Arc::new(Node { node: "a".into(), ..Node::default() }),
             service: Arc::new(NodeService::default()),
-            checks: vec![Arc::new(check)],
+            checks: vec![check(SERF_HEALTH, gossip), check("own", own)],
         }];
         rows.retain(|row| row.passes(query.health_filter_type, &[]));
 
@@ -74,7 +77,7 @@ impl Rig {
 
     fn passing(&mut self, status: &str) -> usize {
         self.look_up();
-        self.serve(status);
+        self.serve(status, PASSING);
         self.listed()
     }
 }
@@ -102,11 +105,26 @@ fn corrections_end_when_the_catalog_has_caught_up() {
 }
 
 #[test]
+fn a_report_overrules_the_servers_for_ten_minutes_at_most() {
+    let mut rig = Rig::recovering();
+    let report = Report::new(Health::Passing, [(&NodeService::default(), Health::Passing)]);
+    rig.handle(Input::Reports(vec![("a".into(), report)]));
+
+    let is_listed = |_: &u32| {
+        rig.probe_after(10);
+        rig.look_up();
+        rig.serve(PASSING, CRITICAL);
+        rig.listed() == 1
+    };
+    assert_eq!((0..100).take_while(is_listed).count(), 60);
+}
+
+#[test]
 fn a_reply_that_comes_after_the_corrections_is_still_filtered() {
     let mut rig = Rig::recovering();
     rig.look_up();
     rig.probe_after(20);
 
-    rig.serve(CRITICAL);
+    rig.serve(CRITICAL, PASSING);
     assert_eq!(rig.listed(), 0);
 }

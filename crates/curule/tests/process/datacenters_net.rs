@@ -163,3 +163,33 @@ fn a_server_that_is_cut_off_does_not_bring_a_token_back() {
         assert!(!follows(&secondary));
     });
 }
+
+#[test]
+fn a_server_that_is_cut_off_does_not_revert_a_mirrored_key() {
+    in_own_network("datacenters_net::a_server_that_is_cut_off_does_not_revert_a_mirrored_key", |net: &Net| {
+        let [one, other_one, two] = [1, 2, 3].map(|number| net.node(number));
+        let mirror = format!(r#"kv_mirrors = [{{ datacenter = "dc1", prefix = "shared/", token = "{ROOT}" }}]"#);
+        let homes = [
+            home(&one, "dc1", "a1", None, None),
+            home(&other_one, "dc1", "a2", Some(&one), None),
+            home(&two, "dc2", "b1", None, Some(&one)).config(&mirror),
+        ];
+        let [leader, behind, copy] = homes.each_ref().map(Home::start_alone);
+        let read = |agent: &Agent, path: &str| agent.get(path).header("X-Consul-Token", ROOT).send().text().to_owned();
+        let value = |agent: &Agent| read(agent, "/v1/kv/shared/a?raw&stale");
+        wait_until("it leads", || writes(&leader, "shared/a"));
+        wait_until("all have the key", || value(&behind) == "v" && value(&copy) == "v");
+        wait_until("the mirror knows both servers", || read(&copy, "/v1/agent/members?wan=1").contains("a2.dc1"));
+
+        one.run(&format!("ip route add blackhole {}", other_one.address()));
+        leader.put("/v1/kv/shared/a", "new").header("X-Consul-Token", ROOT).status(200);
+        wait_within(Duration::from_secs(90), "the change arrives", || value(&copy) == "new");
+        assert_eq!(value(&behind), "v");
+
+        leader.crash();
+        wait_within(Duration::from_secs(90), "it has asked the other server", || {
+            assert_eq!(value(&copy), "new");
+            read(&copy, "/v1/operator/kv-mirrors").contains("No cluster leader")
+        });
+    });
+}

@@ -5,8 +5,10 @@ use futures_util::StreamExt as _;
 use prost::Message;
 use rcgen::KeyPair;
 use tokio::net::TcpStream;
-use tonic::{Code, Request};
+use tonic::{Code, Request, Status};
+use xds::Kind;
 use xds::dataplane::{BootstrapParams, BootstrapRequest, Features};
+use xds::message::{DELTA_PATH, DeltaDiscoveryRequest, Node};
 
 use crate::ca::enrollment::jwt;
 use crate::datacenters::{pool, server};
@@ -212,4 +214,35 @@ async fn the_list_of_servers_follows_the_cluster() {
     until(3).await;
     third.crash();
     until(2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_without_a_leader_sends_its_proxies_away() {
+    let servers = Servers::start();
+    let service =
+        json!({"Service": "proxy", "Kind": "connect-proxy", "Port": 1, "Proxy": {"DestinationServiceName": "web"}});
+    let pod = json!({"Node": "virtual", "Address": "127.0.0.9", "Service": service});
+    put(&servers.leader, "/v1/catalog/register", &pod);
+
+    let socket = TcpStream::connect(("127.0.0.1", servers.port)).await.unwrap();
+    let (mut client, connection) = h2::client::handshake(socket).await.unwrap();
+    tokio::spawn(connection);
+    let request = http::Request::post(format!("http://server{DELTA_PATH}")).header("x-consul-token", ROOT);
+    let (response, mut requests) = client.send_request(request.body(()).unwrap(), false).unwrap();
+
+    let node = Some(Node::in_catalog("virtual", "proxy"));
+    let first = DeltaDiscoveryRequest { node, type_url: Kind::Cluster.type_url(), ..Default::default() };
+    let length = u32::try_from(first.encoded_len()).unwrap().to_be_bytes();
+    requests.send_data([&[0][..], &length, &first.encode_to_vec()].concat().into(), false).unwrap();
+    let mut responses = response.await.unwrap().into_body();
+    assert!(responses.data().await.is_some(), "the proxy has got no clusters");
+
+    servers.leader.crash();
+    let ending = async {
+        while responses.data().await.is_some() {}
+        responses.trailers().await.unwrap().unwrap()
+    };
+    let status = Status::from_header_map(&tokio::time::timeout(2 * WAIT_TIMEOUT, ending).await.unwrap()).unwrap();
+    assert_eq!(status.code(), Code::ResourceExhausted);
+    assert!(status.message().contains("no contact with a leader"), "{status}");
 }

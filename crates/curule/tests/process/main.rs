@@ -81,6 +81,7 @@ mod kill;
 mod kv_pages;
 mod large_reports;
 mod leaderless_dns;
+mod leaderless_reads;
 mod leaving;
 mod ledger;
 mod lifecycle;

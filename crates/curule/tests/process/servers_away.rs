@@ -89,6 +89,24 @@ fn cached_answers_outlive_the_servers() {
 }
 
 #[test]
+fn cache_max_age_limits_the_age_of_prepared_queries_in_dns() {
+    let instances_after_a_change = |age| {
+        let config = format!("dns_config {{ use_cache = true, cache_max_age = {age:?} }}");
+        let (_home, server, (_client_home, client)) = pair(&config);
+        let found = |name| client.dig(name, "SRV").ask().answer.len();
+        register(&server, "a");
+        server.post("/v1/query", r#"{"Name": "find-web", "Service": {"Service": "web"}}"#).status(200);
+        assert_eq!(["find-web.query.consul", "web.service.consul"].map(found), [1, 1]);
+
+        register(&server, "b");
+        wait_until("the cached service follows", || found("web.service.consul") == 2);
+        found("find-web.query.consul")
+    };
+
+    assert_eq!(["1h", "1ns"].map(instances_after_a_change), [1, 2]);
+}
+
+#[test]
 fn without_a_server_everything_else_fails_at_once() {
     let (_home, server, (_client_home, client)) = pair(NO_HURRY);
     server.crash();

@@ -73,6 +73,26 @@ fn server_in_use(node: &Node, client: &Agent) -> usize {
     number_after(newest, "10.7.0.").expect("a connection has a peer") - 1
 }
 
+fn leads(server: &&Server) -> bool {
+    this(&server.process)["Stats"]["raft"]["state"] == "Leader"
+}
+
+/// A client agent that has seen no election, and the position of the follower that it uses.
+fn client_of_follower(node: &Node, servers: &[Server]) -> (Member, usize) {
+    let (home, mut agent) = client_on(node, servers);
+    for _ in 0..20 {
+        let used = server_in_use(node, &agent);
+        if !leads(&&servers[used]) {
+            return ((home, agent), used);
+        }
+
+        agent.crash();
+        agent = home.start_alone();
+        wait_until("it has a server", || agent.get("/v1/catalog/nodes?stale").send().code == 200);
+    }
+    panic!("the client always chooses the leader");
+}
+
 #[test]
 fn a_read_leaves_a_server_whose_rpc_port_is_silent() {
     in_own_network("unsynced::a_read_leaves_a_server_whose_rpc_port_is_silent", |net| {
@@ -193,18 +213,9 @@ fn a_result_goes_to_another_server_if_one_cannot_reach_the_leader() {
     in_own_network("unsynced::a_result_goes_to_another_server_if_one_cannot_reach_the_leader", |net| {
         let servers = three_with(net, PATIENT);
         let node = net.node(4);
-        let (home, client) = client_on(&node, &servers);
+        let ((home, client), _) = client_of_follower(&node, &servers);
         register(&client, "");
 
-        let leads = |server: &&Server| this(&server.process)["Stats"]["raft"]["state"] == "Leader";
-        wait_until("the client uses a follower", || {
-            let used = server_in_use(&node, &client);
-            let is_leader = leads(&&servers[used]);
-            if is_leader {
-                make_leader(&servers[(used + 1) % 3].process);
-            }
-            !is_leader
-        });
         let leader = servers.iter().find(leads).expect("one of them leads");
         await_catalog(&leader.process, "123", 0);
 
@@ -213,6 +224,62 @@ fn a_result_goes_to_another_server_if_one_cannot_reach_the_leader() {
         order(&client, "check/fail/service:1");
         home.logged("the server in use does not answer; trying another");
         await_catalog(&leader.process, "23", 0);
+    });
+}
+
+#[test]
+fn an_overtaken_result_ends_no_session() {
+    in_own_network("unsynced::an_overtaken_result_ends_no_session", |net| {
+        let servers = three_with(net, PATIENT);
+        let node = net.node(4);
+        let ((_home, client), used) = client_of_follower(&node, &servers);
+        let follower = &servers[used];
+        let leader = servers.iter().find(leads).expect("one of them leads");
+        register(&client, "");
+        await_catalog(&leader.process, "123", 0);
+
+        follower.process.put("/v1/kv/before", "v").status(200);
+        follower.node.block_rpc(&leader.node.address().to_string());
+        let session = std::thread::scope(|scope| {
+            // An application's write keeps the follower from resetting the connection that has the old result.
+            scope.spawn(|| follower.process.put("/v1/kv/waiting", "v").patience(3 * WAIT_TIMEOUT).send());
+            let _unblock = conformance::cleanup(|| follower.node.unblock_rpc());
+
+            order(&client, "check/fail/service:1");
+            await_catalog(&leader.process, "23", 0);
+            order(&client, "check/pass/service:1");
+            await_catalog(&leader.process, "123", 0);
+
+            let session = json!({"Node": "c1", "NodeChecks": [], "ServiceChecks": [{"ID": "service:1"}]});
+            leader.process.put_json("/v1/session/create", &session).status(200).json()["ID"].take()
+        });
+
+        follower.process.put("/v1/kv/after", "v").status(200);
+        assert_eq!(leader.process.get("/v1/session/node/c1").json()[0]["ID"], session);
+    });
+}
+
+#[test]
+fn a_write_waits_for_a_frozen_follower_although_the_leader_changes() {
+    in_own_network("unsynced::a_write_waits_for_a_frozen_follower_although_the_leader_changes", |net| {
+        let servers = three_with(net, PATIENT);
+        let node = net.node(4);
+        let ((home, client), used) = client_of_follower(&node, &servers);
+        let others = || servers.iter().filter(|server| server.node.address() != servers[used].node.address());
+        let next = others().find(|server| !leads(server)).expect("there is a second follower");
+        let elections = || home.log().matches("New leader elected").count();
+        let before = elections();
+
+        servers[used].process.signal(Signal::SIGSTOP);
+        std::thread::scope(|scope| {
+            scope.spawn(|| client.put("/v1/kv/a", "v").expect(200, "true"));
+            make_leader(&next.process);
+            wait_until("the client hears of the election", || elections() > before);
+
+            // A write at a former leader is given up after 0.7 s.
+            std::thread::sleep(Duration::from_millis(1500));
+            servers[used].process.signal(Signal::SIGCONT);
+        });
     });
 }
 
@@ -237,6 +304,34 @@ fn a_wiped_server_that_leads_alone_gets_no_write() {
 
         wait_until("the client writes", || client.put("/v1/kv/order", "1").send().code == 200);
         stray.get("/v1/kv/order").status(404);
+    });
+}
+
+#[test]
+fn servers_that_start_without_a_network_fail_no_running_host() {
+    in_own_network("unsynced::servers_that_start_without_a_network_fail_no_running_host", |net| {
+        let servers = three_with(net, PATIENT);
+        let node = net.node(4);
+        let (_home, client) = client_on(&node, &servers);
+        let session = client.put("/v1/session/create", "").status(200).json()["ID"].take();
+
+        // Its port still takes connections, but gossip cannot tell the servers that it runs.
+        client.signal(Signal::SIGSTOP);
+        let restart = |Server { node, home, process }| {
+            node.cut();
+            process.crash();
+            Server { process: home.start_alone(), node, home }
+        };
+        let servers: Vec<Server> = servers.into_iter().map(restart).collect();
+
+        // A search for absent hosts takes 14 s at most.
+        std::thread::sleep(Duration::from_secs(16));
+        servers.iter().for_each(|server| server.node.heal());
+        let first = &servers[0].process;
+        wait_within(2 * WAIT_TIMEOUT, "they have a leader", || first.put("/v1/kv/a", "v").send().code == 200);
+
+        std::thread::sleep(Duration::from_secs(3));
+        assert_eq!(first.get("/v1/session/node/c1").json()[0]["ID"], session);
     });
 }
 

@@ -287,6 +287,18 @@ fn registrations_that_wait_share_one_commit() {
 }
 
 #[test]
+fn changes_that_wait_for_the_disk_keep_their_order() {
+    let mut rig = Rig::new();
+    rig.disk_fault = Some(None);
+    let changes = [with_ttl("web"), with_ttl("db"), deregister("db"), deregister("web"), with_ttl("web")];
+    assert_eq!(changes.map(|change| rig.ask(change)), ["waits"; 5]);
+
+    rig.disk_fault = None;
+    rig.input(Input::Committed(Ok(())));
+    assert_eq!(rig.listed(), "web web-ttl=critical");
+}
+
+#[test]
 fn answers_wait_for_slow_servers_but_not_for_absent_ones() {
     let mut rig = Rig::new();
     rig.ask(with_ttl("web"));
