@@ -31,6 +31,7 @@ pub(crate) static REQUESTS: LazyLock<metrics::Counter> = LazyLock::new(|| counte
 
 /// How late the answer to a [quiet](Route::quiet) blocking query may be before another server is asked.
 const OVERDUE: Duration = Duration::from_secs(3);
+const LISTENING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A request, as far as its route is concerned.
 #[derive(Clone, Copy)]
@@ -268,12 +269,23 @@ impl Path<'_> {
 
         let deposed = self.deposed(router, address, route);
 
+        let given_up = async {
+            tokio::select! {
+                () = self.lost(router, address, route.is_quiet) => {}
+                Some(()) = OptionFuture::from(silence) => {}
+                Some(()) = OptionFuture::from(deposed) => {}
+            }
+
+            let may_arrive_late = route.is_urgent && sent.as_ref().is_some_and(Sent::may_have_happened);
+            if may_arrive_late && route.client.versions.lacks_fence(address) {
+                Box::pin(until_closed(&route.client, address)).await;
+            }
+        };
+
         let result = tokio::select! {
             biased;
             result = vetted => Some(result),
-            () = self.lost(router, address, route.is_quiet) => None,
-            Some(()) = OptionFuture::from(silence) => None,
-            Some(()) = OptionFuture::from(deposed) => None,
+            () = given_up => None,
         };
         let result = result.unwrap_or_else(|| match sent {
             Some(sent) if !sent.may_have_happened() => Err(silent(address)),
@@ -355,6 +367,16 @@ impl Path<'_> {
         if !self.view(|view| router.has_alternative(view, address)) {
             std::future::pending().await
         }
+    }
+}
+
+/// A server whose port takes connections may hold a write, and apply it after a newer one. So its caller keeps waiting,
+/// until the call times out at the latest. Behind a firewall, the reset of the connection withdraws the write.
+async fn until_closed(client: &RpcClient, server: SocketAddr) {
+    let mut pause = LISTENING_TIMEOUT;
+    while client.pool.is_listening(server, LISTENING_TIMEOUT).await {
+        sleep(pause).await;
+        pause = pause.saturating_mul(2);
     }
 }
 

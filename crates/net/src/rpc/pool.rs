@@ -254,6 +254,11 @@ impl Pool {
         self.shared.address(address).sessions.lock().iter().any(is_doubtful)
     }
 
+    /// Whether the port takes a connection within this time. That of a frozen process does.
+    pub async fn is_listening(&self, address: SocketAddr, timeout: Duration) -> bool {
+        matches!(tokio::time::timeout(timeout, self.shared.dialer.connect(address)).await, Ok(Ok(_)))
+    }
+
     /// Calls a method with encoded arguments and returns the encoded response. Dropping the future cancels the call.
     pub async fn call(
         &self,

@@ -109,6 +109,11 @@ impl ServerVersions {
         self.0.load().get(&address).is_some_and(|server| server.level >= Some(Level::REPAIR))
     }
 
+    /// Whether the servers behind this address would apply a write that a newer one has overtaken. See `fence.rs`.
+    pub(crate) fn lacks_fence(&self, address: SocketAddr) -> bool {
+        self.0.load().get(&address).is_some_and(|server| server.level < Some(Level::MEMBERS))
+    }
+
     pub(crate) fn runs_consul(&self, address: SocketAddr) -> bool {
         self.0.load().get(&address).is_some_and(|server| server.level.is_none())
     }

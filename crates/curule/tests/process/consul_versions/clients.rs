@@ -1,6 +1,7 @@
 //! A server and a client agent.
 
 use conformance::json;
+use nix::sys::signal::Signal;
 
 use super::Program::{self, Consul1_7, Consul1_16, Curule};
 use super::{
@@ -31,6 +32,37 @@ fn clients_of_1_7() {
 #[test]
 fn clients_of_1_16() {
     check(Curule, Consul1_16);
+}
+
+/// Consul would apply the result after the thaw, also on top of a newer one.
+#[test]
+fn a_result_waits_for_a_frozen_server() {
+    let authority = Authority::new();
+    let alone = json!({"autopilot": {"server_stabilization_time": "1h", "cleanup_dead_servers": false}});
+    let Some(leader) = Node::start(Consul1_7, &authority, "dc1-server", &alone) else { return };
+    let second = json!({"node_name": "follower", "bootstrap": false, "retry_join": [leader.lan]});
+    let follower = Node::start(Consul1_7, &authority, "dc1-server", &second).expect("it is installed");
+
+    // A client agent chooses its server at random.
+    let has_waited = |number: u32| {
+        let name = format!("c{number}");
+        let acl = json!({"token_ttl": "1h", "policy_ttl": "1h", "role_ttl": "1h"});
+        let config = json!({"node_name": name, "retry_join": [follower.lan], "acl": acl});
+        let client = Node::start(Curule, &authority, "dc1-client", &config).expect("it is built");
+        let checks = format!("/v1/health/checks/{name}");
+        let service = json!({"Name": name, "Check": {"TTL": "1h", "Status": "passing"}});
+        client.write("PUT /v1/agent/service/register", service);
+        leader.wait_for(&checks, |checks| checks[0]["Status"] == "passing");
+
+        follower.agent.signal(Signal::SIGSTOP);
+        client.write(&format!("PUT /v1/agent/check/fail/service:{name}"), json!({}));
+        let status = leader.agent.get(&checks).json()[0]["Status"].take();
+        follower.agent.signal(Signal::SIGCONT);
+
+        leader.wait_for(&checks, |checks| checks[0]["Status"] == "critical");
+        status == "passing"
+    };
+    assert!((0..20).any(has_waited), "each result has gone to the other server");
 }
 
 fn check(server: Program, client: Program) {
