@@ -308,6 +308,30 @@ fn a_wiped_server_that_leads_alone_gets_no_write() {
 }
 
 #[test]
+fn a_write_waits_for_a_frozen_follower_that_has_just_handed_over() {
+    in_own_network("unsynced::a_write_waits_for_a_frozen_follower_that_has_just_handed_over", |net| {
+        let servers = three_with(net, PATIENT);
+        let node = net.node(4);
+        let ((home, client), used) = client_of_follower(&node, &servers);
+        let elections = || home.log().matches("New leader elected").count();
+        for next in [used, (used + 1) % 3] {
+            let before = elections();
+            make_leader(&servers[next].process);
+            wait_until("the client hears of the election", || elections() > before);
+        }
+
+        // The agent asks its server for the leader after each election.
+        std::thread::sleep(Duration::from_secs(1));
+        servers[used].process.signal(Signal::SIGSTOP);
+        std::thread::scope(|scope| {
+            scope.spawn(|| client.put("/v1/kv/a", "v").expect(200, "true"));
+            std::thread::sleep(Duration::from_millis(1500));
+            servers[used].process.signal(Signal::SIGCONT);
+        });
+    });
+}
+
+#[test]
 fn servers_that_start_without_a_network_fail_no_running_host() {
     in_own_network("unsynced::servers_that_start_without_a_network_fail_no_running_host", |net| {
         let servers = three_with(net, PATIENT);

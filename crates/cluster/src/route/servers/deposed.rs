@@ -87,7 +87,7 @@ impl Pings {
 pub(super) struct Election {
     at: Instant,
     leader: SocketAddr,
-    /// `None` if this agent has not known the leader. Its writes then wait as long as at any other silent server.
+    /// `None` if this agent has not known the leader, or if that one follows by now.
     former: Option<SocketAddr>,
 }
 
@@ -134,6 +134,13 @@ impl Servers {
             *last = leader.map(|leader| Election { at: Instant::now(), leader, former });
         });
         self.doubt_leader();
+    }
+
+    /// A former leader that has named its successor is a follower like any other.
+    pub(super) fn note_follower(&self, server: SocketAddr) {
+        self.0.election.send_if_modified(|last| {
+            last.as_mut().is_some_and(|last| last.former.take_if(|former| *former == server).is_some())
+        });
     }
 
     /// Returns when a call that begins now should leave this server. Other calls then avoid it too.

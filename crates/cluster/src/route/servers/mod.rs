@@ -201,7 +201,12 @@ impl Route {
                 _ = changes.changed(), if silent.is_empty() => continue,
             };
             let check = |address| async move {
-                let has_leader = self.leader_named_by(address).await.is_some_and(|leader| !leader.is_empty());
+                let leader = self.leader_named_by(address).await.unwrap_or_default();
+                if leader.parse().is_ok_and(|leader: SocketAddr| leader != address) {
+                    servers.note_follower(address);
+                }
+
+                let has_leader = !leader.is_empty();
                 if !has_leader {
                     if servers.pick() == Some(address) && servers.addresses(KnownServer::is_healthy).contains(&address)
                     {
