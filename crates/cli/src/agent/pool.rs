@@ -1,6 +1,5 @@
 //! `join` and `force-leave`: add members to the gossip pools and remove failed ones.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use go::flags::{Flag, Kind};
@@ -18,7 +17,7 @@ pub(super) const JOIN: Command = Command {
             all the others. Without a port, the agent's own gossip port is meant.",
     flags: &[
         &[
-            Flag::new("retry-for", Kind::Duration, "Try again for this long while no address can be joined."),
+            Flag::new("retry-for", Kind::Duration, "Try the addresses that fail again, for this long."),
             Flag::new(
                 "wan",
                 Kind::Bool,
@@ -57,45 +56,42 @@ fn join(invocation: &mut Invocation<'_>) -> Exit {
     invocation.connect()?;
 
     let started = Instant::now();
-    let mut failures = BTreeSet::new();
-    loop {
-        let joined = join_each(invocation, &addresses, &mut failures)?;
-        if joined > 0 {
-            invocation.io.say(format_args!("Successfully joined cluster by contacting {joined} nodes."));
-            return Ok(0);
+    let mut failures = join_each(invocation, &addresses)?;
+    let mut announced = None;
+    while !failures.is_empty() && started.elapsed() < patience {
+        let left: Vec<String> = failures.into_iter().map(|(address, _)| address).collect();
+        if announced.replace(left.len()) != Some(left.len()) {
+            invocation.io.complain(format_args!("Not joined yet, trying again: {}", left.join(" ")));
         }
-        if started.elapsed() >= patience {
-            return Err("Failed to join any nodes.".into());
-        }
+
         invocation.block_on(async |_| tokio::time::sleep(RETRY_PAUSE).await)?;
+        failures = join_each(invocation, &left)?;
     }
+
+    for (address, failure) in &failures {
+        invocation.io.complain(format_args!("Error joining address '{address}': {failure}"));
+    }
+    let joined = addresses.len() - failures.len();
+    if joined == 0 {
+        return Err("Failed to join any nodes.".into());
+    }
+    invocation.io.say(format_args!("Successfully joined cluster by contacting {joined} nodes."));
+    Ok(0)
 }
 
-/// Returns how many addresses were joined. It prints only the failures that are not in `printed` yet.
-fn join_each(
-    invocation: &mut Invocation<'_>,
-    addresses: &[String],
-    printed: &mut BTreeSet<String>,
-) -> Result<usize, CommandError> {
-    let earlier = std::mem::take(printed);
-    let mut joined = 0;
+/// Returns the addresses that have failed, each with its reason.
+fn join_each(invocation: &mut Invocation<'_>, addresses: &[String]) -> Result<Vec<(String, String)>, CommandError> {
+    let mut failures = Vec::new();
     for address in addresses {
         let mut request = Request::put(Path::to("/v1/agent/join/", address));
         if invocation.parsed.bool("wan") {
             request = request.with("wan", "1");
         }
-
-        let Err(failure) = invocation.attempt(request)? else {
-            joined += 1;
-            continue;
-        };
-        let line = format!("Error joining address '{address}': {failure}");
-        if !earlier.contains(&line) {
-            invocation.io.complain(&line);
+        if let Err(failure) = invocation.attempt(request)? {
+            failures.push((address.clone(), failure.to_string()));
         }
-        printed.insert(line);
     }
-    Ok(joined)
+    Ok(failures)
 }
 
 fn force_leave(invocation: &mut Invocation<'_>) -> Exit {

@@ -156,16 +156,17 @@ fn services_are_registered_from_flags_and_files() {
 }
 
 #[test]
-fn join_can_repeat_until_an_address_accepts() {
+fn join_can_repeat_the_addresses_that_fail() {
     let asked = std::sync::atomic::AtomicUsize::new(0);
     let agent = FakeAgent::new(move |_| match asked.fetch_add(1, std::sync::atomic::Ordering::Relaxed) {
-        0 | 1 => Reply::new(500, "not yet"),
+        1 | 2 => Reply::new(500, "not yet"),
         _ => Reply::ok(""),
     });
 
-    let joined = agent.run(&["join", "-retry-for=1m", "a"]);
-    assert_eq!((joined.code, agent.lines().len()), (0, 3));
-    assert_eq!(joined.err, "Error joining address 'a': Unexpected response code: 500 (not yet)\n");
+    let joined = agent.run(&["join", "-retry-for=1m", "a", "b"]);
+    assert_eq!((joined.code, agent.lines().len()), (0, 4));
+    assert_eq!(joined.err, "Not joined yet, trying again: b\n");
+    assert_eq!(joined.out, "Successfully joined cluster by contacting 2 nodes.\n");
 }
 
 #[test]

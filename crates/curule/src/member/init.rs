@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use agent::member::{Files, Stored};
@@ -72,8 +72,7 @@ fn init(invocation: &mut Invocation<'_>) -> Result<(), String> {
 
     let draft = Draft(place.files().dir.join("draft"));
     let mut report = String::new();
-    let own_port = place.runtime.addresses.serf_lan_advertise.port();
-    let clients = backup.as_ref().map(|backup| client_addresses(backup, own_port)).unwrap_or_default();
+    let clients = backup.as_ref().map(client_addresses).unwrap_or_default();
     match place.files().stored()?.or(draft.files().stored()?) {
         Some(Stored { grant, .. }) => {
             super::check(&place.runtime, &place.node_id, &grant)?;
@@ -86,6 +85,10 @@ fn init(invocation: &mut Invocation<'_>) -> Result<(), String> {
     let name = &invocation.program.name;
     let start = place.finish(name)?;
     let token_file = invocation.parsed.given("token-out").filter(|path| Path::new(path).exists()).unwrap_or("FILE");
+    if token_file == "FILE" {
+        report += "FILE stands for a file with a management token that the cluster already has.\n";
+    }
+
     let invite = format!("{name} cluster invite -token-file={token_file}");
     invocation.io.say(format_args!(
         "{report}Start the server:\n\n    {start}\n\nThen invite each further host:\n\n    {invite} -server\n    {invite} \
@@ -94,7 +97,7 @@ fn init(invocation: &mut Invocation<'_>) -> Result<(), String> {
     if !clients.is_empty() {
         invocation.io.say(format_args!(
             "\nKeep the old servers off, and call the client agents that still run. They accept once they have noticed\n\
-             that their servers are gone:\n\n    {name} join -retry-for=5m -token-file={token_file} {}",
+             that their servers are gone:\n\n    {name} join -retry-for=1m -token-file={token_file} {}",
             clients.join(" ")
         ));
     }
@@ -118,20 +121,16 @@ fn name_of(backup: &State) -> String {
     format!("{} {}\n", backup.authority().map_or("", |authority| &authority.cluster), backup.applied().0)
 }
 
-fn client_addresses(backup: &State, own_port: u16) -> Vec<String> {
+fn client_addresses(backup: &State) -> Vec<String> {
     let nodes = backup.members().filter(|it| !it.is_server).filter_map(|member| backup.node_by_name(&member.name));
-    let addresses: BTreeSet<String> = nodes.flat_map(|node| gossip_addresses(node, own_port)).collect();
+    let addresses: BTreeSet<SocketAddr> = nodes.filter_map(|node| gossip_address(node)).collect();
 
-    addresses.into_iter().take(ADDRESSES_MAX).collect()
+    addresses.iter().take(ADDRESSES_MAX).map(SocketAddr::to_string).collect()
 }
 
-/// Without the key, the port is the default. But older agents store no key, and may have this server's port.
-fn gossip_addresses(node: &Node, own_port: u16) -> Vec<String> {
-    let Ok(host) = node.address.parse::<IpAddr>() else { return Vec::new() };
+fn gossip_address(node: &Node) -> Option<SocketAddr> {
     let stored = node.meta.as_ref().and_then(|meta| meta.get(GOSSIP_PORT_KEY)?.parse().ok());
-    let ports = stored.map_or(vec![DEFAULT_GOSSIP_PORT, own_port], |port| vec![port]);
-
-    ports.into_iter().map(|port| SocketAddr::new(host, port).to_string()).collect()
+    Some(SocketAddr::new(node.address.parse().ok()?, stored.unwrap_or(DEFAULT_GOSSIP_PORT)))
 }
 
 fn read_backup(invocation: &Invocation<'_>, path: &str) -> Result<State, String> {
