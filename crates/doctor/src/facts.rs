@@ -220,6 +220,11 @@ pub struct LeaderFacts {
 pub struct Members {
     /// The listed servers, whether they run or not.
     pub servers: usize,
+    /// The node IDs of the expelled servers.
+    pub expelled_servers: Vec<String>,
+    /// The client agents outside of groups, and how many client agents of any kind run.
+    pub lasting_clients: usize,
+    pub running_clients: usize,
     /// How many run without having renewed their certificates in time, and some that the caller may read.
     pub overdue: usize,
     pub overdue_names: Vec<String>,

@@ -87,6 +87,7 @@ pub const ALL: &[&Kind] = &[
     &EXPELLED,
     &RENEWAL_OVERDUE,
     &INVITATION_ENDING,
+    &CLIENTS_OFF,
     &VERSIONS_DIFFER,
     &FEATURE_LEVEL_HELD,
     &BACKUP_FAILED,
@@ -560,6 +561,15 @@ pub(crate) const INVITATION_ENDING: Kind = Kind {
     remedy: "Make a new one with `curule cluster invite -group`, and put it into the image. If the group is to get no \
              more hosts, revoke the old one.",
     manual: "docs/cluster/members.md#autoscaling",
+    is_logged_elsewhere: false,
+};
+
+pub(crate) const CLIENTS_OFF: Kind = Kind {
+    code: "clients_off",
+    severity: Warning,
+    summary: "None of the cluster's client agents runs",
+    remedy: "Start them, or expel those that are gone. After a restore onto a new machine, call them with `curule join`.",
+    manual: "docs/cluster/members.md#restore-onto-new-machines",
     is_logged_elsewhere: false,
 };
 

@@ -315,6 +315,27 @@ fn renewals_and_the_invitations_of_groups_are_watched() {
 }
 
 #[test]
+fn a_cluster_whose_client_agents_are_all_off_is_reported() {
+    for (lasting, running, expected) in [(2, 0, "clients_off"), (2, 1, ""), (0, 0, "")] {
+        check(expected, |facts| {
+            leader(facts).members.lasting_clients = lasting;
+            leader(facts).members.running_clients = running;
+        });
+    }
+}
+
+#[test]
+fn an_expelled_server_is_not_missed() {
+    for (expelled, expected) in [("gone", ""), ("other", "server_unreachable@s4")] {
+        check(expected, |facts| {
+            let contact = Contact::Failed("connection refused".into());
+            facts.servers.push(Server { name: "s4".into(), id: "gone".into(), contact, ..facts.servers[0].clone() });
+            leader(facts).members.expelled_servers.push(expelled.into());
+        });
+    }
+}
+
+#[test]
 fn one_short_pause_does_not_count_as_late_checks() {
     for (all, late, without_files, expected) in
         [(9, 9, 0, ""), (1000, 100, 0, ""), (1000, 250, 0, "checks_late@c1"), (1000, 1, 1, "checks_late@c1")]

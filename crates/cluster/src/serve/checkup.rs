@@ -186,9 +186,15 @@ fn member_facts(state: &State, may: &dyn Authorizer) -> facts::Members {
     let now = wall_clock().unix_seconds();
     let overdue: Vec<_> = state.members().filter(|member| state.status_of(member, now).renewal_overdue).collect();
     let readable = overdue.iter().filter(|member| may.allows(Need::read(Resource::Node(&member.name))));
+    let clients = || state.members().filter(|member| !member.is_server);
+    let is_replaced = |id: &str| state.members().any(|member| member.node_id == id);
+    let expelled = state.expelled_members().filter(|member| member.is_server && !is_replaced(&member.node_id));
 
     facts::Members {
         servers: state.members().filter(|member| member.is_server).count(),
+        expelled_servers: expelled.map(|member| member.node_id.clone()).collect(),
+        lasting_clients: clients().filter(|member| member.group.is_empty()).count(),
+        running_clients: clients().filter(|member| state.is_running(member)).count(),
         overdue: overdue.len(),
         overdue_names: readable.take(NAMES_MAX).map(|member| member.name.clone()).collect(),
         ending_groups: state.groups_ending(now).into_iter().collect(),

@@ -8,7 +8,7 @@ use crate::facts::{
     Backup, Facts, Follower, Gateways, Gossip, Members, Peering, Replication, UnattendedChecks, UnsyncedAgents,
 };
 use crate::kinds::{
-    AGENTS_NOT_SYNCED, BACKUP_FAILED, BACKUP_OVERDUE, BACKUPS_NOT_CONFIGURED, BACKUPS_NOT_PRUNED,
+    AGENTS_NOT_SYNCED, BACKUP_FAILED, BACKUP_OVERDUE, BACKUPS_NOT_CONFIGURED, BACKUPS_NOT_PRUNED, CLIENTS_OFF,
     DATACENTER_UNREACHABLE, EXTERNAL_CHECKS_NOT_RUN, EXTERNAL_CHECKS_YIELDED, FEATURE_LEVEL_HELD, GATEWAYS_DOWN,
     INVITATION_ENDING, MIRROR_BEHIND, PEERING_FAILING, PEERING_TERMINATED, RENEWAL_OVERDUE, REPLICATION_BEHIND,
     SERVER_BEHIND, STATE_DIVERGED,
@@ -54,7 +54,11 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
     check_members(&leader.members, report);
 }
 
-fn check_members(Members { overdue, overdue_names, ending_groups, .. }: &Members, report: &mut Report) {
+fn check_members(members: &Members, report: &mut Report) {
+    let Members { overdue, overdue_names, ending_groups, lasting_clients, running_clients, .. } = members;
+    if *lasting_clients > 0 && *running_clients == 0 {
+        report.add(&CLIENTS_OFF, "", format!("client agents that are members, but off: {lasting_clients}"));
+    }
     if *overdue > 0 {
         let names =
             if overdue_names.is_empty() { String::new() } else { format!(", such as {}", overdue_names.join(", ")) };

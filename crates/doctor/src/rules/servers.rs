@@ -29,6 +29,11 @@ impl Facts {
         }
     }
 
+    fn has_expelled(&self, server: &Server) -> bool {
+        let mut leaders = self.servers.iter().filter_map(|server| server.facts()?.leader.as_ref());
+        leaders.any(|leader| leader.members.expelled_servers.iter().any(|id| id.eq_ignore_ascii_case(&server.id)))
+    }
+
     pub(super) fn has_leader(&self) -> bool {
         // A read replica names its last leader for ever.
         let is_witness = |server: &&Server| server.facts().map_or(!server.is_read_replica, |facts| !facts.is_cut_off);
@@ -109,6 +114,8 @@ pub(super) fn check_contacts(facts: &Facts, report: &mut Report) {
     for server in &facts.servers {
         let Server { name, address, .. } = server;
         match (server.gossip, &server.contact) {
+            // Gossip needs some time to give it up.
+            _ if facts.has_expelled(server) && !is_among(peers, server) => continue,
             (Gossip::Left, _) if !is_among(peers, server) => continue,
             (Gossip::Left, _) => report.add(&SERVER_DOWN, name, "it has left, but is still in the Raft configuration"),
             (Gossip::Failed, Contact::Answered(_)) => {
