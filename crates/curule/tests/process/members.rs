@@ -334,6 +334,14 @@ fn a_backup_restores_onto_a_new_machine_and_client_agents_follow() {
     let founder = Founder::new(Host::new("s1"), &[]);
     let (_host, client) = founder.add("c1", &["-service=web"]);
     let (_dead_host, dead) = founder.add("c3", &[]);
+    let mut gossip = [(&client, "c1"), (&dead, "c3")].map(|(agent, name)| {
+        let node = format!("/v1/catalog/node/{name}");
+        wait_until("the node is synced", || founder.get(agent, &node).text().contains("gossip-port"));
+
+        let port = founder.get(agent, "/v1/agent/self").json()["Member"]["Port"].take();
+        format!("127.0.0.1:{port}").parse::<SocketAddr>().unwrap()
+    });
+    gossip.sort();
     founder.order(&["kv", "put", "a", "kept"]).unwrap();
     let backup = founder.host.home.path().join("backup.snap").display().to_string();
     founder.order(&["snapshot", "save", &backup]).unwrap();
@@ -357,6 +365,8 @@ fn a_backup_restores_onto_a_new_machine_and_client_agents_follow() {
 
     let repeated = restored.host.set_up("init", &["-restore", &backup]).unwrap();
     assert!(repeated.contains("Nothing was restored now"), "{repeated}");
+    let (_, called) = repeated.rsplit_once("=FILE ").unwrap();
+    assert_eq!(called, gossip.map(|address| address.to_string()).join(" "));
     assert_refused(restored.host.set_up("init", &["-restore", &backup, "-datacenter=dc2"]), "cannot rename");
     assert_refused(restored.host.set_up("init", &["-restore", &newer]), "needs an empty data directory");
 
