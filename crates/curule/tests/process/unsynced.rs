@@ -77,6 +77,10 @@ fn leads(server: &&Server) -> bool {
     this(&server.process)["Stats"]["raft"]["state"] == "Leader"
 }
 
+fn elections_heard(home: &Home) -> usize {
+    home.log().matches("New leader elected").count()
+}
+
 /// A client agent that has seen no election, and the position of the follower that it uses.
 fn client_of_follower(node: &Node, servers: &[Server]) -> (Member, usize) {
     let (home, mut agent) = client_on(node, servers);
@@ -267,14 +271,13 @@ fn a_write_waits_for_a_frozen_follower_although_the_leader_changes() {
         let ((home, client), used) = client_of_follower(&node, &servers);
         let others = || servers.iter().filter(|server| server.node.address() != servers[used].node.address());
         let next = others().find(|server| !leads(server)).expect("there is a second follower");
-        let elections = || home.log().matches("New leader elected").count();
-        let before = elections();
+        let before = elections_heard(&home);
 
         servers[used].process.signal(Signal::SIGSTOP);
         std::thread::scope(|scope| {
             scope.spawn(|| client.put("/v1/kv/a", "v").expect(200, "true"));
             make_leader(&next.process);
-            wait_until("the client hears of the election", || elections() > before);
+            wait_until("the client hears of the election", || elections_heard(&home) > before);
 
             // A write at a former leader is given up after 0.7 s.
             std::thread::sleep(Duration::from_millis(1500));
@@ -313,11 +316,10 @@ fn a_write_waits_for_a_frozen_follower_that_has_just_handed_over() {
         let servers = three_with(net, PATIENT);
         let node = net.node(4);
         let ((home, client), used) = client_of_follower(&node, &servers);
-        let elections = || home.log().matches("New leader elected").count();
         for next in [used, (used + 1) % 3] {
-            let before = elections();
+            let before = elections_heard(&home);
             make_leader(&servers[next].process);
-            wait_until("the client hears of the election", || elections() > before);
+            wait_until("the client hears of the election", || elections_heard(&home) > before);
         }
 
         // The agent asks its server for the leader after each election.
