@@ -18,13 +18,13 @@ const WRITERS: usize = 65_536;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Stamp {
-    /// A random number for each process, so that nobody else can raise its epoch.
+    /// The agent picks this number at random when it starts. Other agents cannot guess it, so they cannot block its writes.
     pub writer: u64,
-    /// It rises when the writer gives up a write.
+    /// The agent raises it after a call has failed or got no response.
     pub epoch: u64,
 }
 
-/// The highest epoch of each writer that has given up a write.
+/// The highest epoch that this server has seen from each agent. It leaves out agents at epoch 0.
 #[derive(Debug, Default)]
 pub(crate) struct Fence {
     recent: HashMap<u64, u64>,
