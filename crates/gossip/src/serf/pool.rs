@@ -361,6 +361,16 @@ impl Pool {
         }
     }
 
+    /// Another member has an intent of ours with the time `told`. If we have sent none so late, it may be a leave. A
+    /// push/pull does not say which, so that member would show us as leaving for good.
+    fn outdate_foreign_intent(&mut self, now: Now, told: Option<LamportTime>) {
+        let own = self.roster.status_time(&self.config.name);
+        if let Some(told) = told.filter(|_| told > own && self.standing == SerfState::Alive) {
+            self.clock.witness(told);
+            self.announce(now, self.clock.time());
+        }
+    }
+
     fn join_heard(&mut self, now: Now, join: &Join) -> bool {
         self.clock.witness(join.time);
         self.roster.join_intent(now, &join.node, join.time)
@@ -642,11 +652,13 @@ impl Delegate for Pool {
         let left: BTreeSet<&String> = all.left_members.iter().collect();
         for node in &left {
             let joined = all.status_times.get(*node).copied().unwrap_or_default();
-            // The leave of an unknown member is over. Keeping its intent would show it as leaving when it returns.
-            if self.roster.get(node).is_some() {
+            // The leave of an unknown member is over. A live one may have returned, and would not hear this to refute it.
+            let is_own = **node == self.config.name;
+            if self.roster.get(node).is_some_and(|member| is_own || member.status != MemberStatus::Alive) {
                 self.leave_heard(now, &Leave { time: joined.next(), node: (*node).clone(), prune: false });
             }
         }
+        self.outdate_foreign_intent(now, all.status_times.get(&self.config.name).copied());
         for (node, time) in &all.status_times {
             if !left.contains(node) {
                 self.join_heard(now, &Join { time: *time, node: node.clone() });

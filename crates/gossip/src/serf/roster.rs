@@ -91,6 +91,11 @@ impl Roster {
         self.entries.get(name).map(|entry| &entry.member)
     }
 
+    /// The time of the member's last intent.
+    pub(super) fn status_time(&self, name: &str) -> Option<LamportTime> {
+        self.entries.get(name).map(|entry| entry.status_time)
+    }
+
     pub(super) fn members(&self) -> impl Iterator<Item = &Member> + Clone {
         self.entries.values().map(|entry| &entry.member)
     }

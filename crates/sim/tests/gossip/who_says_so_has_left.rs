@@ -88,3 +88,25 @@ fn left_and_failed_members_can_return() {
         }
     }
 }
+
+/// Each push/pull between members that list a leave gives it a later time, and so a later one than the return has.
+#[test]
+fn members_that_have_missed_a_return_do_not_repeat_the_leave() {
+    for seed in 0..4 {
+        let mut world = World::pool(seed, 5);
+        world.leave(LEAVER);
+        world.run_for(Duration::from_secs(15));
+
+        world.network.partition(&[0, LEAVER], &[1, 2, 4]);
+        world.restart(LEAVER);
+        world.join(LEAVER, 0);
+        world.run_for(Duration::from_secs(90));
+
+        world.network.heal();
+        world.join(1, 0);
+        let is_leaving =
+            |world: &World<SerfMember>| world.members[0].process.status(&name(LEAVER)) != MemberStatus::Alive;
+        assert!(!world.run_until(Duration::from_secs(90), is_leaving), "seed {seed}");
+        assert!(all_say(LEAVER, MemberStatus::Alive)(&world), "seed {seed}");
+    }
+}

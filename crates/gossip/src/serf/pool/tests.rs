@@ -196,6 +196,19 @@ fn a_leave_that_is_not_ours_is_refuted() {
 }
 
 #[test]
+fn an_intent_that_others_have_for_us_is_outdated_once() {
+    let mut pool = pool();
+    let status_times = BTreeMap::from([("us".into(), T(30))]);
+    let raw = Message::PushPull(PushPull { time: T(31), status_times, ..PushPull::default() }).encode();
+
+    pool.merge_remote_state(S, &raw, false, &mut vec![]);
+    assert_eq!(queued(&mut pool), [join(31, "us")]);
+
+    pool.merge_remote_state(S, &raw, false, &mut vec![]);
+    assert_eq!(pool.roster.status_time("us"), Some(T(31)));
+}
+
+#[test]
 fn user_events_are_told_once_and_sent_to_others() {
     let mut pool = pool();
     pool.fire(S, "deploy".into(), Bytes::from_static(b"v1"), false).unwrap();
