@@ -154,6 +154,10 @@ impl Membership {
         trust(&self.tls, grant.clone(), agent.cluster().server().cloned());
         agent.set_gossip_keys(&grant.gossip).await;
 
+        if grant.invitation != before.grant.invitation {
+            agent.cluster().expire_cached_token(&grant.default_token);
+            agent.compare_soon();
+        }
         if grant.dates != before.grant.dates {
             let expires = wire::time::GoTime::from_unix(grant.dates[1], 0);
             tracing::info!(target: LOG, %expires, "renewed the certificate");

@@ -179,6 +179,13 @@ impl Cluster {
         }
     }
 
+    /// Call it when the token's permissions have changed, so that a client agent does not wait for `acl.token_ttl`.
+    pub fn expire_cached_token(&self, token: &Secret) {
+        if let Some(tokens) = self.tokens() {
+            tokens.expire(token);
+        }
+    }
+
     /// Whether ACLs are on at this agent.
     #[must_use]
     pub fn acls_enabled(&self) -> bool {

@@ -156,6 +156,13 @@ impl TokenCache {
         self.lookups.lock().kept.peek(token.expose()).is_some_and(|known| Instant::now() < known.until)
     }
 
+    /// Makes the next request with this token ask a server. The cached answer remains for an outage.
+    pub(crate) fn expire(&self, token: &Secret) {
+        if let Some(known) = self.lookups.lock().kept.peek_mut(token.expose()) {
+            known.until = Instant::now();
+        }
+    }
+
     /// An authorizer that passes the token on to a server.
     #[must_use]
     pub fn carrier(&self, token: &Secret) -> Arc<dyn Authorizer> {

@@ -201,6 +201,38 @@ fn deleted_tokens_are_replaced() {
 }
 
 #[test]
+fn no_lookup_fails_while_a_running_agent_gets_other_permissions() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let host = Host::new("c1");
+    host.home.write("etc/cache.hcl", r#"acl { token_ttl = "1h", policy_ttl = "1h", role_ttl = "1h" }"#);
+    host.set_up("join", &[&founder.invite(&["-service=web", "-service=old"])]).unwrap();
+
+    let client = host.start();
+    founder.await_current(&founder.agent, "c1");
+    assert_eq!(register(&client, "web"), 200);
+    wait_until("the service is synced", || client.dig("web.service.consul", "A").ask().answer.len() == 1);
+
+    let invitation = founder.invite(&["-node=c1", "-replace", "-service=web", "-service=new"]);
+    let look_up = || {
+        assert_eq!(client.get("/v1/health/service/web?consistent").status(200).json()[0]["Node"]["Node"], "c1");
+        assert_eq!(client.dig("web.service.consul", "A").ask().answer.len(), 1);
+    };
+    std::thread::scope(|scope| {
+        let join = scope.spawn(|| host.set_up("join", &[&invitation]).unwrap());
+        wait_until("the host has joined again", || {
+            look_up();
+            join.is_finished()
+        });
+    });
+
+    wait_until("it has the new permissions", || {
+        look_up();
+        register(&client, "new") == 200
+    });
+    assert_eq!(register(&client, "old"), 403);
+}
+
+#[test]
 fn expel_refuses_just_after_another_server_has_died() {
     let founder = Founder::new(Host::new("s1"), &[]);
     let _second = founder.add("s2", &["-server"]);

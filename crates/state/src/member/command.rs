@@ -168,7 +168,7 @@ fn join(state: &mut State, apply: &mut Apply, request: Join) -> Result<(), Error
 
     for old in replaced.into_iter().cloned().collect::<Vec<_>>() {
         if old.key == *key {
-            // Its agent may run, and must fetch the new tokens.
+            // Its agent may run, and must fetch the new permissions.
             delete_tokens(state, apply, &old)?;
             next_generation(state)?;
         } else {

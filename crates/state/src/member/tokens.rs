@@ -52,6 +52,17 @@ impl NewTokens {
 }
 
 impl State {
+    /// The IDs for the tokens of a host that joins. A listed key keeps those that it has, because its agent may run.
+    #[must_use]
+    pub fn member_token_ids(&self, key: &str, fresh: impl Fn() -> FreshIds) -> [FreshIds; 2] {
+        let Some(member) = self.member(key) else { return [fresh(), fresh()] };
+
+        member.accessors().map(|accessor| match self.acl_token(accessor) {
+            Some(token) => FreshIds { accessor_id: accessor.clone(), secret_id: token.secret_id.clone() },
+            None => fresh(),
+        })
+    }
+
     pub fn members_lacking_tokens(&self) -> impl Iterator<Item = &Member> {
         self.members().filter(|member| member.accessors().iter().any(|accessor| self.acl_token(accessor).is_none()))
     }

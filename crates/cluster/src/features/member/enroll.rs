@@ -94,7 +94,7 @@ impl Endpoint for Enroll {
                 return Ok(Enrolled::Admissible(authority.cluster.clone()));
             }
 
-            let tokens = [new_token_ids(), new_token_ids()];
+            let tokens = state.member_token_ids(&key, new_token_ids);
             let join = Join::new(&authority.datacenter, invitation, key.clone(), self.host.clone(), tokens, now());
             if let Err(error) = change(server, MemberCommand::Join(Box::new(join))).await {
                 // Another host may have used the invitation first.
