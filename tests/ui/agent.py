@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import itertools
 import json
 import os
 import socket
@@ -12,19 +13,28 @@ import time
 import urllib.error
 import urllib.parse
 import urllib.request
+from contextlib import suppress
 from typing import Any
 
 ROOT = "11111111-2222-3333-4444-555555555555"
 READY_WITHIN = 30.0
 # The most operations that one transaction takes.
 BATCH = 64
+# Below the system's range for outgoing connections, which could take a port before the agent binds it.
+PORTS = range(20_000, 32_000)
+# Parallel processes start at different ports.
+_turns = itertools.count(os.getpid() * 97)
 
 
 def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port: int = probe.getsockname()[1]
-        return port
+    """A loopback port that is free for TCP and UDP. The system's own choice may repeat, so this takes them in turn."""
+    for turn in itertools.islice(_turns, len(PORTS)):
+        port = PORTS[turn % len(PORTS)]
+        with suppress(OSError), socket.socket() as tcp, socket.socket(type=socket.SOCK_DGRAM) as udp:
+            tcp.bind(("127.0.0.1", port))
+            udp.bind(("127.0.0.1", port))
+            return port
+    raise AssertionError("loopback has no free port")
 
 
 class Agent:
@@ -66,7 +76,8 @@ class Agent:
 
     def launch(self) -> None:
         command = [os.environ["CURULE_BIN"], "agent", *self.flags]
-        self.process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        # The error output says why an agent does not start.
+        self.process = subprocess.Popen(command, stdout=subprocess.DEVNULL)
 
     def wait(self) -> None:
         """Until its node is in the catalog."""
