@@ -669,6 +669,9 @@ impl Replica {
         if matches!(command, Command::ConfigEntry(_) | Command::ConfigEntryBatch(_)) {
             self.tasks.config_entries_changed(now);
         }
+        if let Command::Register(request) = &command {
+            self.tasks.node_registered(&request.node, now);
+        }
         if matches!(command, Command::Acl(_)) {
             self.tasks.acls_changed(now);
         }

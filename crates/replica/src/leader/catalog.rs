@@ -35,6 +35,8 @@ pub(super) struct Catalog {
     began: Moment,
     /// Members that were seen during this leadership, in lower case.
     met: BTreeSet<String>,
+    /// The members that had left at the last pass.
+    pub(super) left: BTreeSet<String>,
     /// The last pass has left nodes to remove.
     pub(super) is_unfinished: bool,
 }
@@ -53,6 +55,9 @@ impl Catalog {
             // This server has not entered the pool yet.
             return commands;
         }
+        let left = look.members.iter().filter(|member| member.status == Status::Left);
+        self.left = left.map(|member| member.name.clone()).collect();
+
         for member in look.members.iter().filter(|member| member.name != *own) {
             let changes = match member.status {
                 Status::Alive | Status::Leaving => register(look, member, "passing", ALIVE),

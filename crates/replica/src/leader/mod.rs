@@ -53,6 +53,8 @@ use crate::{Change, Configuration, Error, Moment, number_of};
 const RETRY_NS: i64 = 1_000_000_000;
 /// The interval between full reconciliations of the catalog with the gossip members.
 const RECONCILE_NS: i64 = 60 * 1_000_000_000;
+/// An agent that has left and registers again may have returned. Gossip tells that within this time.
+const RETURN_NS: i64 = 3_000_000_000;
 /// Reconciling takes about 2 µs per member, so this delay per member limits it to 10% of the time.
 const PAUSE_PER_MEMBER_NS: i64 = 20_000;
 /// The interval between server health checks.
@@ -386,6 +388,13 @@ impl Tasks {
     pub(crate) fn level_raised(&mut self, level: Level, now: Moment) -> Notice {
         self.next_look = TASKS.map(|task| (task, now)).into();
         Notice::info(format!("the feature level of the cluster is now {level}"))
+    }
+
+    /// Called for each registration. Consul's agents go on syncing while they leave, after their node was removed.
+    pub(crate) fn node_registered(&mut self, name: &str, now: Moment) {
+        if self.catalog.left.contains(name) {
+            self.look_soon(Task::Catalog, now.after_ns(RETURN_NS));
+        }
     }
 
     /// Called when tokens or policies have changed.

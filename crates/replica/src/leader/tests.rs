@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use acl::Secret;
-use state::catalog::Node;
-use state::{Index, Outcome, State};
+use state::catalog::{Node, NodeService, RegisterRequest};
+use state::{Command, Index, Outcome, State};
 use wire::time::GoTime;
 
 use super::{
@@ -141,6 +141,28 @@ fn single_server_finishes_its_tasks_before_serving() {
     tasks.members_changed(1, scene.now);
     scene.now = at(1);
     assert_eq!(settle(&mut tasks, &mut scene), 0);
+}
+
+#[test]
+fn what_an_agent_registers_after_its_leave_is_removed_unless_it_has_returned() {
+    for (status, is_kept) in [(Status::Left, false), (Status::Alive, true)] {
+        let mut scene = Scene::with_node("a");
+        scene.members = vec![server("a"), Member { status: Status::Left, ..client("c") }];
+        let mut tasks = Tasks::new(&scene.state, scene.now);
+        settle(&mut tasks, &mut scene);
+
+        let service = Some(NodeService { id: "web".into(), service: "web".into(), ..NodeService::default() }.into());
+        let late = RegisterRequest { node: "c".into(), address: "10.0.0.1".into(), service, ..Default::default() };
+        scene.state.apply(Index(scene.state.applied().0 + 1), Command::Register(late));
+        tasks.node_registered("c", scene.now);
+
+        scene.now = at(2);
+        settle(&mut tasks, &mut scene);
+        scene.members[1].status = status;
+        scene.now = at(3);
+        settle(&mut tasks, &mut scene);
+        assert_eq!(scene.state.service_on("c", "web").is_some(), is_kept);
+    }
 }
 
 #[test]
