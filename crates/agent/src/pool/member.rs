@@ -28,6 +28,8 @@ use super::{GossipSettings, PoolEvent, PoolSettings};
 const LEAVE_MAX: Duration = Duration::from_secs(10);
 /// The member list is refreshed this often, in case an event was lost.
 const REFRESH: Duration = Duration::from_secs(10);
+/// No event says that a leaving member is alive again. The leader adds a new server only when it is.
+const REFRESH_WHILE_LEAVING: Duration = Duration::from_millis(200);
 /// Copying the list takes a few microseconds per member. This pause after each copy limits that to a few percent of a core.
 const PAUSE_PER_MEMBER: Duration = Duration::from_micros(100);
 /// How many packets from other agents may wait.
@@ -275,7 +277,7 @@ impl Pool {
         loop {
             tokio::select! {
                 () = self.shared.changed.notified() => {}
-                () = tokio::time::sleep(REFRESH) => {}
+                () = tokio::time::sleep(refresh_interval(&self.view())) => {}
                 () = self.shared.stop.cancelled() => return,
             }
             let all = |serf: &mut Serf, _, _: &mut Vec<Output>| serf.members().cloned().collect::<Vec<_>>();
@@ -487,6 +489,14 @@ impl Pool {
     }
 }
 
+fn refresh_interval(members: &[Member]) -> Duration {
+    if members.iter().any(|member| member.status == MemberStatus::Leaving) {
+        REFRESH_WHILE_LEAVING + PAUSE_PER_MEMBER.mul_f64(members.len() as f64)
+    } else {
+        REFRESH
+    }
+}
+
 fn answer<T>(waiting: Option<oneshot::Sender<T>>, value: T) {
     if let Some(waiting) = waiting {
         // The requester may have stopped waiting.
@@ -530,5 +540,21 @@ fn admission(all: &GossipSettings, settings: &PoolSettings, lan: Option<&Pool>) 
                 lan.as_ref().is_some_and(|lan| lan.view().iter().any(|member| member.tag("id") == id))
             }),
         }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Member, MemberStatus, refresh_interval};
+
+    #[test]
+    fn the_view_is_refreshed_within_a_second_while_a_member_is_leaving() {
+        let seconds = |status| {
+            let address = "10.0.0.1:8301".parse().unwrap();
+            let member = Member { name: "m".into(), address, tags: Default::default(), status, versions: [0; 6] };
+            refresh_interval(&[member]).as_secs()
+        };
+
+        assert_eq!([MemberStatus::Leaving, MemberStatus::Alive, MemberStatus::Left].map(seconds), [0, 10, 10]);
     }
 }
