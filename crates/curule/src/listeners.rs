@@ -132,10 +132,16 @@ impl Listeners {
 /// What DNS answers are made from, on its own ports and over gRPC.
 pub(crate) fn dns_sources(runtime: &Runtime, role: &Role) -> Result<dns::Sources, String> {
     let agent = role.agent().clone();
+    let member = agent.clone();
+
     Ok(dns::Sources {
         state: role.state(),
         cluster: Some(agent.cluster().clone()),
         authorizer: Arc::new(move || agent.dns_authorizer()),
+        await_new_token: Arc::new(move |token| {
+            let member = member.clone();
+            Box::pin(async move { member.await_new_default_token(&token).await })
+        }),
         settings: Arc::new(ArcSwap::from_pointee(settings::dns(runtime)?)),
     })
 }

@@ -9,6 +9,7 @@ mod renewal;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use acl::Secret;
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -22,7 +23,7 @@ use net::tls::members::{Listing, Members};
 use parking_lot::Mutex;
 use state::member::{Applicant, Grant, SERVER_NAME, Standing, Ticket, key_digest, key_id};
 use tokio::sync::Notify;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 use wire::msgpack;
 
 pub use self::files::{Files, Stored};
@@ -34,6 +35,10 @@ use crate::Agent;
 pub(crate) const HINT: &str = "curule:keys";
 /// For servers that are named without a port.
 const SERVER_PORT: u16 = 8300;
+/// Once the servers have called the default token unknown, requests wait this long for a new one.
+const NEW_TOKEN_WAIT: Duration = Duration::from_secs(3);
+/// If none comes, they fail at once until this time has passed. Each attempt to fetch one is a write.
+const NEW_TOKEN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// What the configuration says about this host.
 #[derive(Clone)]
@@ -56,6 +61,8 @@ pub struct Membership {
     stored: ArcSwap<Stored>,
     /// The default token before its last change. The agent uses it until it has reloaded.
     former_default: ArcSwapOption<Secret>,
+    /// When a request last made the agent ask for a new default token.
+    token_wanted_at: Mutex<Option<Instant>>,
     /// The last generation that the leader has gossiped; zero once it is dealt with.
     hinted: AtomicU64,
     woken: Notify,
@@ -79,6 +86,7 @@ impl Membership {
             tls,
             stored,
             former_default: ArcSwapOption::empty(),
+            token_wanted_at: Mutex::default(),
             hinted: 0.into(),
             woken: Notify::new(),
             fault: Mutex::default(),
@@ -101,8 +109,21 @@ impl Membership {
         let old = &self.stored().grant.default_token;
         if *old != new.grant.default_token {
             self.former_default.store(Some(Arc::new(old.clone())));
+            *self.token_wanted_at.lock() = None;
         }
         self.stored.store(new);
+    }
+
+    /// Starts a renewal, unless a request has just done that. Returns until when it is worth waiting for.
+    fn want_new_token(&self, now: Instant) -> Instant {
+        let mut wanted_at = self.token_wanted_at.lock();
+        let recent = wanted_at.filter(|at| now < *at + NEW_TOKEN_INTERVAL);
+
+        if recent.is_none() {
+            self.hinted.store(u64::MAX, Ordering::Relaxed);
+            self.woken.notify_one();
+        }
+        *wanted_at.insert(recent.unwrap_or(now)) + NEW_TOKEN_WAIT
     }
 
     fn has_granted(&self, default: &Secret) -> bool {
@@ -129,6 +150,22 @@ impl Agent {
         let is_granted = || self.with_own_tokens(|own| membership.has_granted(&own.default));
 
         caller.is_some_and(|address| !address.to_canonical().is_loopback()) && is_granted()
+    }
+
+    /// Call it when the servers do not know `token`. If it is this host's default token, the leader replaces it.
+    /// Returns whether the agent has the new one, so that the request can be repeated.
+    pub async fn await_new_default_token(&self, token: &Secret) -> bool {
+        let membership = self.shared.membership.get().filter(|own| !own.is_expelled() && own.has_granted(token));
+        let Some(membership) = membership else { return false };
+        // A new server lacks all tokens.
+        if self.cluster().server().is_some_and(|server| !server.has_caught_up()) {
+            return false;
+        }
+
+        let is_fetched = membership.stored().grant.default_token != *token;
+        let deadline =
+            if is_fetched { Instant::now() + NEW_TOKEN_WAIT } else { membership.want_new_token(Instant::now()) };
+        timeout_at(deadline, self.default_token_replaced(token)).await.is_ok()
     }
 
     pub(crate) fn take_key_hint(&self, payload: &[u8]) {
@@ -179,16 +216,18 @@ mod tests {
 
     use state::member::self_signed;
 
-    use super::{Applicant, Arc, Files, Grant, Host, Members, Membership, Secret, Stored};
+    use super::{Applicant, Arc, Duration, Files, Grant, Host, Instant, Members, Membership, Secret, Stored};
 
-    #[tokio::test]
-    async fn a_replaced_default_token_still_counts_as_granted() {
+    fn grant_token(membership: &Membership, token: &str) {
+        let mut stored = Stored::clone(&membership.stored());
+        stored.grant.default_token = Secret::new(token);
+        membership.replace_stored(Arc::new(stored));
+    }
+
+    async fn with_token(token: &str) -> Membership {
         let key = cluster::features::member::new_key().await.unwrap();
         let chain = self_signed(ca::PrivateKey::from_pem(key.pem()).unwrap()).unwrap().certificate().pem();
-        let stored = |token: &str| {
-            let grant = Grant { chain: chain.clone(), default_token: Secret::new(token), ..Grant::default() };
-            Stored { grant, seeds: Vec::new() }
-        };
+        let grant = Grant { chain, default_token: Secret::new(token), ..Grant::default() };
         let host = Host {
             files: Files::of("unused".as_ref()),
             applicant: Applicant::default(),
@@ -197,9 +236,25 @@ mod tests {
             invitation: None,
         };
 
-        let membership = Membership::new(host, key, stored("old"), Members::default()).unwrap();
+        Membership::new(host, key, Stored { grant, seeds: Vec::new() }, Members::default()).unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_token_that_stays_unknown_holds_requests_only_now_and_then() {
+        let membership = with_token("old").await;
+        let start = Instant::now();
+        let waits_until = |second| (membership.want_new_token(start + Duration::from_secs(second)) - start).as_secs();
+        assert_eq!([0, 2, 9, 10].map(waits_until), [3, 3, 3, 13]);
+
+        grant_token(&membership, "new");
+        assert_eq!(waits_until(14), 17);
+    }
+
+    #[tokio::test]
+    async fn a_replaced_default_token_still_counts_as_granted() {
+        let membership = with_token("old").await;
         for token in ["new", "new"] {
-            membership.replace_stored(Arc::new(stored(token)));
+            grant_token(&membership, token);
         }
         assert_eq!(["old", "new", "own"].map(|token| membership.has_granted(&Secret::new(token))), [true, true, false]);
     }

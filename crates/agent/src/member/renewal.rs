@@ -1,7 +1,8 @@
 //! Keeps a member's grant current.
 //!
-//! It asks the leader at its start, when its certificate is due, when the keys have changed, and while it finds no server
-//! in gossip or cannot write to the catalog: it may have missed a rotation, or have been forgotten.
+//! It asks the leader at its start, when its certificate is due, when the keys have changed, and when its default token
+//! is unknown. It also asks while it finds no server in gossip or cannot write to the catalog: it may have missed a
+//! rotation, or have been forgotten.
 //!
 //! Invariants: a generation is confirmed only after its keys are in use. A full disk does not stop a renewal.
 
@@ -87,7 +88,7 @@ impl Membership {
 
             attempts += 1;
             if renewed.is_err() {
-                sleep(RETRY.pause(attempts, rand::random())).await;
+                let _ = timeout(RETRY.pause(attempts, rand::random()), self.woken.notified()).await;
             } else if confirmed.replace(before.grant.generation) == Some(after.grant.generation) {
                 let _ = timeout(FUTILE.pause(attempts, rand::random()), self.woken.notified()).await;
             }
@@ -150,6 +151,11 @@ impl Membership {
 
     async fn adopt(&self, agent: &Agent, before: &Stored, stored: Stored) -> Result<(), String> {
         let grant = &stored.grant;
+        // Without a token the agent would be anonymous, and its lookups would find nothing.
+        if grant.agent_token.is_empty() || grant.default_token.is_empty() {
+            return Err("the leader has not replaced a deleted token of this host yet".to_owned());
+        }
+
         self.tls.identity.set(&grant.chain, self.key.pem().expose()).map_err(|error| error.to_string())?;
         trust(&self.tls, grant.clone(), agent.cluster().server().cloned());
         agent.set_gossip_keys(&grant.gossip).await;

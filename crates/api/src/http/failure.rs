@@ -14,11 +14,12 @@ pub struct Failure {
     pub status: StatusCode,
     pub text: Cow<'static, str>,
     pub headers: Vec<(HeaderName, HeaderValue)>,
+    pub is_unknown_token: bool,
 }
 
 impl Failure {
     pub fn new(status: StatusCode, text: impl Into<Cow<'static, str>>) -> Self {
-        Failure { status, text: cluster::shortened(text.into()), headers: Vec::new() }
+        Failure { status, text: cluster::shortened(text.into()), headers: Vec::new(), is_unknown_token: false }
     }
 
     /// 400
@@ -68,7 +69,8 @@ impl fmt::Display for Failure {
 
 impl From<acl::Denied> for Failure {
     fn from(denied: acl::Denied) -> Self {
-        Failure::new(StatusCode::FORBIDDEN, denied.to_string())
+        let is_unknown_token = denied.is_unknown_token();
+        Failure { is_unknown_token, ..Failure::new(StatusCode::FORBIDDEN, denied.to_string()) }
     }
 }
 
@@ -80,7 +82,8 @@ impl From<state::Error> for Failure {
             state::Error::NotFound(_) => StatusCode::NOT_FOUND,
             state::Error::Denied(_) => StatusCode::FORBIDDEN,
         };
-        Failure::new(status, error.to_string())
+        let is_unknown_token = matches!(&error, state::Error::Denied(denied) if denied.is_unknown_token());
+        Failure { is_unknown_token, ..Failure::new(status, error.to_string()) }
     }
 }
 

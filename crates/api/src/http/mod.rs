@@ -228,6 +228,22 @@ async fn dispatch(api: &Api, route: &Route, req: &mut Request) -> Result<Reply, 
         // Boxed, so that parked queries do not keep room for it.
         Box::pin(body_limit::enforce(req)).await?;
     }
+
+    // A managed cluster replaces a default token that was deleted. The request is then repeated once.
+    let mut replaceable = (api.agent.is_managed() && api.token_of(req).is_empty()).then(|| api.secret(""));
+    loop {
+        let (failure, token) = match (authorize_and_handle(api, route, req).await, replaceable.take()) {
+            (Err(failure), Some(token)) if failure.is_unknown_token => (failure, token),
+            (result, _) => return result,
+        };
+        // Boxed, so that parked queries do not keep room for it.
+        if !Box::pin(api.agent.await_new_default_token(&token)).await || !req.is_unread() {
+            return Err(failure);
+        }
+    }
+}
+
+async fn authorize_and_handle(api: &Api, route: &Route, req: &mut Request) -> Result<Reply, Failure> {
     if let Some(datacenter) = elsewhere(api, req) {
         // The other datacenter authorizes the token.
         let caller = api.resolve_for(datacenter, api.token_of(req));

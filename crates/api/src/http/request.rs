@@ -188,6 +188,11 @@ impl Request {
         Ok(body)
     }
 
+    /// Whether a handler could still read the body.
+    pub(super) fn is_unread(&mut self) -> bool {
+        self.body.get_mut().is_some()
+    }
+
     /// The body while it arrives, without a limit. The handler must not collect it.
     pub(crate) fn stream(&mut self) -> BodyDataStream<Incoming> {
         self.body.get_mut().take().unwrap_or_else(|| whole_body(Bytes::new())).into_data_stream()

@@ -3,7 +3,7 @@
 use std::io::{BufRead as _, BufReader, Read as _};
 
 use cli::{Command, Exit, Invocation};
-use state::member::{Ticket, TicketError, key_id};
+use state::member::{Grant, Ticket, TicketError, key_id};
 
 use super::place::{FLAGS, Part, Place, block_on};
 
@@ -33,12 +33,23 @@ fn join(invocation: &mut Invocation<'_>, ticket: &Ticket) -> Result<(), String> 
     place.require_own_data_dir()?;
 
     let host = super::host(&place.runtime, &place.node_id, None);
+    let former_invitation = place.files().stored()?.map(|stored| stored.grant.invitation);
     let grant = block_on(agent::member::join(&host, ticket, || place.store_node_id()))?.grant;
+    require_same_host(ticket, &grant)?;
     super::check(&place.runtime, &place.node_id, &grant)?;
 
     let start = place.finish(&invocation.program.name)?;
-    let role = if grant.is_server { "server" } else { "client agent" };
-    if grant.invitation != key_id(&ticket.id) {
+    let role = role(grant.is_server);
+    let is_used = grant.invitation == key_id(&ticket.id);
+    if is_used && former_invitation.is_some_and(|former| former != grant.invitation) {
+        invocation.io.say(format_args!(
+            "{} has the permissions of this invitation now. Its agent needs no restart. If it is off, start it:\n\n    {start}",
+            grant.name
+        ));
+        return Ok(());
+    }
+
+    if !is_used {
         invocation
             .io
             .say("This host is a member already, so the invitation is not used. To change what its programs may do,");
@@ -49,6 +60,29 @@ fn join(invocation: &mut Invocation<'_>, ticket: &Ticket) -> Result<(), String> 
         grant.name
     ));
     Ok(())
+}
+
+fn role(is_server: bool) -> &'static str {
+    if is_server { "server" } else { "client agent" }
+}
+
+/// A member gets its own grant for any invitation. Its configuration must not follow one that is for another host.
+fn require_same_host(ticket: &Ticket, grant: &Grant) -> Result<(), String> {
+    let other = if ticket.is_server != grant.is_server {
+        format!("a {}", role(ticket.is_server))
+    } else if !ticket.node.is_empty() && !ticket.node.eq_ignore_ascii_case(&grant.name) {
+        format!("the node {:?}", ticket.node)
+    } else {
+        return Ok(());
+    };
+
+    let name = &grant.name;
+    let server = if grant.is_server { " -server" } else { "" };
+    Err(format!(
+        "this host is the {} {name:?} already, and the invitation is for {other}. To change what its programs may do, \
+         invite it with{server} -node={name} -replace",
+        role(grant.is_server)
+    ))
 }
 
 fn read_ticket(invocation: &mut Invocation<'_>) -> Result<Ticket, String> {

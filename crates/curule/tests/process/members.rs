@@ -223,6 +223,7 @@ fn no_lookup_fails_while_a_running_agent_gets_other_permissions() {
             look_up();
             join.is_finished()
         });
+        assert!(join.join().unwrap().contains("needs no restart"));
     });
 
     wait_until("it has the new permissions", || {
@@ -230,6 +231,31 @@ fn no_lookup_fails_while_a_running_agent_gets_other_permissions() {
         register(&client, "new") == 200
     });
     assert_eq!(register(&client, "old"), 403);
+
+    assert_refused(founder.host.set_up("join", &[&founder.invite(&["-node=s1", "-replace"])]), "with -server -node=s1");
+    assert_refused(host.set_up("join", &[&founder.invite(&["-node=c2"])]), "is for the node \"c2\"");
+}
+
+#[test]
+fn a_lookup_waits_for_the_successor_of_a_deleted_default_token() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let (_host, client) = founder.add("c1", &[]);
+    let delete_token_of = |name: &str| {
+        let tokens = founder.get(&founder.agent, "/v1/acl/tokens").json();
+        let description = format!("Default token of the member {name}");
+        let own = tokens.as_array().unwrap().iter().find(|token| token["Description"] == *description).unwrap();
+
+        let path = format!("/v1/acl/token/{}", own["AccessorID"].as_str().unwrap());
+        founder.agent.delete(path).header("X-Consul-Token", &founder.token).status(200);
+    };
+
+    for (agent, name) in [(&client, "c1"), (&founder.agent, "s1")] {
+        delete_token_of(name);
+        assert_eq!(agent.get("/v1/health/service/consul").status(200).json()[0]["Node"]["Node"], "s1");
+
+        delete_token_of(name);
+        assert_eq!(agent.dig("consul.service.consul", "A").ask().answer.len(), 1, "{name}");
+    }
 }
 
 #[test]

@@ -45,6 +45,8 @@ pub struct Fetched {
     wanted: RefCell<Vec<Wanted>>,
     /// Set once an answer was used that no leader has vouched for.
     is_stale: Cell<bool>,
+    /// Set once a query has failed because the servers do not know the token.
+    is_token_unknown: Cell<bool>,
 }
 
 /// A query that must be fetched.
@@ -70,6 +72,10 @@ impl Fetched {
 
     pub(super) fn is_stale(&self) -> bool {
         self.is_stale.get()
+    }
+
+    pub(crate) fn is_token_unknown(&self) -> bool {
+        self.is_token_unknown.get()
     }
 
     /// Splits this into the fetched answers and the missing queries.
@@ -120,6 +126,10 @@ impl Fetched {
         let key = (datacenter.unwrap_or_default().to_owned(), Q::METHOD, packed);
         if let Some(known) = self.known.get(&key) {
             let known = known.downcast_ref::<Result<QueryResult<Arc<Q::Answer>>, Error>>();
+            if matches!(known, Some(Err(Error::Denied(denied))) if denied.is_unknown_token()) {
+                self.is_token_unknown.set(true);
+            }
+
             let found = known.ok_or_else(|| Error::failed("another answer"))?.as_ref().map_err(Error::clone)?;
             self.is_stale.set(self.is_stale() || !found.meta.known_leader);
             return Ok(Found::new(found.meta.index, Q::Answer::clone(&found.answer)));

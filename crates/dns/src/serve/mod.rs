@@ -18,10 +18,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use acl::Authorizer;
+use acl::{Authorizer, Secret};
 use arc_swap::ArcSwap;
 use cluster::Cluster;
 use domain::base::Message;
+use futures_util::future::BoxFuture;
 use state::State;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
@@ -51,6 +52,8 @@ pub struct Sources {
     pub state: Arc<dyn Fn() -> Arc<State> + Send + Sync>,
     /// The permissions of the DNS token.
     pub authorizer: Arc<dyn Fn() -> Arc<dyn Authorizer> + Send + Sync>,
+    /// Called with a token that the servers do not know. Returns whether `authorizer` has another one by then.
+    pub await_new_token: Arc<dyn Fn(Secret) -> BoxFuture<'static, bool> + Send + Sync>,
     pub settings: Arc<ArcSwap<Settings>>,
     /// The cluster to query when the local state is not enough; `None` if it always is.
     pub cluster: Option<Cluster>,

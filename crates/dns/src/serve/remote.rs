@@ -58,15 +58,28 @@ pub(super) struct Remote<'a> {
     settings: Arc<Settings>,
     may: Arc<dyn Authorizer>,
     known: HashMap<Key, Known>,
+    is_token_unknown: bool,
 }
 
 impl<'a> Remote<'a> {
     pub(super) fn new(sources: &'a Sources, cluster: &'a Cluster, asked: Asked<'a>) -> Self {
         let (settings, may) = (sources.settings.load_full(), (sources.authorizer)());
-        Remote { sources, cluster, asked, settings, may, known: HashMap::new() }
+        Remote { sources, cluster, asked, settings, may, known: HashMap::new(), is_token_unknown: false }
     }
 
+    /// Repeats the request once if the token is unknown, and the agent gets a new one.
     pub(super) async fn answer(mut self, reply: &mut Vec<u8>) -> Handled {
+        let handled = self.fetch_and_answer(reply).await;
+        let Some(token) = self.may.secret().filter(|_| self.is_token_unknown) else { return handled };
+        if !(self.sources.await_new_token)(token.clone()).await {
+            return handled;
+        }
+
+        self = Remote::new(self.sources, self.cluster, self.asked);
+        self.fetch_and_answer(reply).await
+    }
+
+    async fn fetch_and_answer(&mut self, reply: &mut Vec<u8>) -> Handled {
         let (mut attempt, freshness) = (self.attempt(reply), freshness(&self.settings));
         if let ([Wanted::Instances(key, query)], Some(_)) = (&attempt.wanted[..], self.cluster.servers()) {
             attempt = self.attempt_with_instances(key, query, &freshness, reply).await;
@@ -104,6 +117,8 @@ impl<'a> Remote<'a> {
         reply.clear();
         let mut template = None;
         let handled = answer_once(&context, request, &mut rand::rng(), reply, &mut template);
+        self.is_token_unknown |= fetched.is_token_unknown();
+
         let wanted;
         (self.known, wanted) = fetched.split();
         Attempt { handled, wanted, template }

@@ -55,6 +55,7 @@ impl Agent {
             state: Arc::new(move || Arc::clone(&state)),
             cluster: None,
             authorizer: Arc::new(|| Arc::new(acl::AllowAll)),
+            await_new_token: Arc::new(|_| Box::pin(std::future::ready(false))),
             settings: Arc::new(ArcSwap::from_pointee(settings)),
         };
         let listeners = bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), udp_sockets).unwrap();
