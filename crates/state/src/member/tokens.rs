@@ -64,7 +64,12 @@ impl State {
     }
 
     pub fn members_lacking_tokens(&self) -> impl Iterator<Item = &Member> {
-        self.members().filter(|member| member.accessors().iter().any(|accessor| self.acl_token(accessor).is_none()))
+        self.members().filter(|member| self.lacks_token(member))
+    }
+
+    #[must_use]
+    pub fn lacks_token(&self, member: &Member) -> bool {
+        member.accessors().iter().any(|accessor| self.acl_token(accessor).is_none())
     }
 }
 

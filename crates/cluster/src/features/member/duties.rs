@@ -35,7 +35,7 @@ pub(crate) async fn maintain_members(server: LocalServer, backups: Arc<Backups>)
     }
 }
 
-async fn carry_out(server: &LocalServer, duty: Duty) -> Result<(), Error> {
+pub(super) async fn carry_out(server: &LocalServer, duty: Duty) -> Result<(), Error> {
     let state = server.state();
     let command = match duty {
         Duty::Advance { generation } => MemberCommand::Advance(generation),

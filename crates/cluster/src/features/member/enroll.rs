@@ -10,8 +10,9 @@ use bytes::Bytes;
 use ca::Certificate;
 use serde::{Deserialize, Serialize};
 use state::State;
-use state::member::{Applicant, Grant, Invitation, Join, MemberCommand, Refusal, Renewal, key_id};
+use state::member::{Applicant, Duty, Grant, Invitation, Join, MemberCommand, Refusal, Renewal, key_id};
 
+use super::duties::carry_out;
 use super::{change, method, new_token_ids, now};
 use crate::route::endpoint::Endpoint;
 use crate::route::handle::{Caller, anonymous};
@@ -120,6 +121,11 @@ impl Enroll {
         let state = server.state();
         let Some(member) = state.member(&key) else { return Ok(Enrolled::Refused(state.refusal_of(&key))) };
         let certificate = state.require_authority()?.certify(member, shown, rand::random(), now())?;
+
+        // The host's requests wait for it.
+        if state.lacks_token(member) {
+            carry_out(server, Duty::Reissue { keys: vec![key.clone()] }).await?;
+        }
 
         // `cluster join` may be repeated beside a running agent.
         let (generation, addresses) = match self.voucher {
