@@ -1,11 +1,12 @@
 //! Failures in a cluster of three: the leader's disk freezes; a server is lost, and its replacement has a gigabyte to
 //! catch up on.
 
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 
 use crate::cluster::{Row, VALUE, WAIT_TIMEOUT, ask, leader, measure, ours, ours_at, put, start};
 use crate::load::{Connection, request};
@@ -40,11 +41,12 @@ async fn catch_up() -> Result<Row> {
         let (status, ..) = connection.ask(&request("PUT", &format!("/v1/kv/large/{at}"), &vec![b'x'; LARGE])).await?;
         ensure!(status == 200, "answered with {status}");
     }
+    let last = applied_index(address).await.context("the leader reports no index")?;
     servers.children[new] = start(servers.dir(), new, &[])?;
     let begin = Instant::now();
     let meanwhile = tokio::spawn(async move { measure(address, 16, put).await });
-    let last = format!("/v1/kv/large/{}?stale", VALUES - 1);
-    while !matches!(ask(servers.addresses[new], "GET", &last, b"").await, Ok((200, _))) {
+    // A stale read would prove nothing: a server without data passes it on.
+    while applied_index(servers.addresses[new]).await.is_none_or(|applied| applied < last) {
         ensure!(begin.elapsed() < 4 * WAIT_TIMEOUT, "the server did not catch up");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -54,6 +56,13 @@ async fn catch_up() -> Result<Row> {
         format!("after {took:.1} s; PUTs meanwhile {}", meanwhile.await??),
         format!("at rest {rested}"),
     ))
+}
+
+async fn applied_index(server: SocketAddr) -> Option<u64> {
+    let (_, body) = ask(server, "GET", "/v1/agent/self", b"").await.ok()?;
+    let about: serde_json::Value = serde_json::from_str(&body).ok()?;
+
+    about["Stats"]["raft"]["applied_index"].as_str()?.parse().ok()
 }
 
 /// A file system in a file, so that it can be frozen alone.
