@@ -61,9 +61,9 @@ def raft_figure(api: Api, name: str) -> int:
 
 
 def knows_all_members(cluster: Cluster, api: Api) -> None:
-    statuses = {member["Name"]: member["Status"] for member in api.get("agent/members")}
-    alive = {name for name, status in statuses.items() if status == 1}
-    require(alive == {agent.node_name for agent in cluster.agents}, f"{api.name}: the statuses are {statuses}")
+    statuses = sorted((member["Name"], member["Status"]) for member in api.get("agent/members"))
+    alive = [name for name, status in statuses if status == 1]
+    require(alive == sorted(agent.node_name for agent in cluster.agents), f"{api.name}: the statuses are {statuses}")
 
 
 def has_healthy_voters(cluster: Cluster) -> None:
