@@ -272,6 +272,21 @@ fn frozen_servers_and_servers_without_a_leader_are_down_too() {
 }
 
 #[test]
+fn dns_fails_before_the_resolver_gives_up_if_no_server_answers() {
+    let servers = lone_server(SLOW_TO_JUDGE);
+    let (_home, asker) = client("asker", SLOW_TO_JUDGE, &servers);
+    wait_until("the asker has joined", || asker.get("/v1/catalog/nodes").send().text().contains("s1"));
+
+    servers[0].1.signal(Signal::SIGSTOP);
+    for name in ["consul.service.consul", "s1.node.consul", "any.query.consul"] {
+        assert_eq!(asker.dig(name, "A").ask().code, SERVFAIL, "{name}");
+    }
+
+    servers[0].1.signal(Signal::SIGCONT);
+    wait_until("it answers again", || asker.dig("consul.service.consul", "A").ask().answer.len() == 1);
+}
+
+#[test]
 fn a_slow_lookup_leaves_a_frozen_server_that_gossip_has_not_noticed() {
     let mut servers = lone_server(SLOW_TO_JUDGE);
     // It stays with the server that it has known first.

@@ -47,6 +47,8 @@ pub struct Fetched {
     is_stale: Cell<bool>,
     /// Set once a query has failed because the servers do not know the token.
     is_token_unknown: Cell<bool>,
+    /// No server answers, so each query that is not known fails.
+    is_cut_off: bool,
 }
 
 /// A query that must be fetched.
@@ -66,8 +68,8 @@ impl Wanted {
 }
 
 impl Fetched {
-    pub(crate) fn with(known: HashMap<Key, Known>) -> Self {
-        Fetched { known, ..Fetched::default() }
+    pub(crate) fn with(known: HashMap<Key, Known>, is_cut_off: bool) -> Self {
+        Fetched { known, is_cut_off, ..Fetched::default() }
     }
 
     pub(super) fn is_stale(&self) -> bool {
@@ -134,6 +136,10 @@ impl Fetched {
             self.is_stale.set(self.is_stale() || !found.meta.known_leader);
             return Ok(Found::new(found.meta.index, Q::Answer::clone(&found.answer)));
         }
+        if self.is_cut_off {
+            return Err(Error::failed("no server answers").into());
+        }
+
         let instances = (query as &dyn Any).downcast_ref::<HealthServiceNodes>().filter(|_| datacenter.is_none());
         let wanted = if let Some(query) = instances {
             Wanted::Instances(key, Box::new(query.clone()))

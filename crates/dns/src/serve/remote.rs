@@ -59,24 +59,47 @@ pub(super) struct Remote<'a> {
     may: Arc<dyn Authorizer>,
     known: HashMap<Key, Known>,
     is_token_unknown: bool,
+    is_cut_off: bool,
 }
 
 impl<'a> Remote<'a> {
     pub(super) fn new(sources: &'a Sources, cluster: &'a Cluster, asked: Asked<'a>) -> Self {
         let (settings, may) = (sources.settings.load_full(), (sources.authorizer)());
-        Remote { sources, cluster, asked, settings, may, known: HashMap::new(), is_token_unknown: false }
+        Remote {
+            sources,
+            cluster,
+            asked,
+            settings,
+            may,
+            known: HashMap::new(),
+            is_token_unknown: false,
+            is_cut_off: false,
+        }
     }
 
     /// Repeats the request once if the token is unknown, and the agent gets a new one.
     pub(super) async fn answer(mut self, reply: &mut Vec<u8>) -> Handled {
-        let handled = self.fetch_and_answer(reply).await;
+        let handled = self.answer_in_time(reply).await;
         let Some(token) = self.may.secret().filter(|_| self.is_token_unknown) else { return handled };
         if !(self.sources.await_new_token)(token.clone()).await {
             return handled;
         }
 
         self = Remote::new(self.sources, self.cluster, self.asked);
-        self.fetch_and_answer(reply).await
+        self.answer_in_time(reply).await
+    }
+
+    /// If no server answers, the resolver must hear that before it gives up. It then asks its next name server.
+    async fn answer_in_time(&mut self, reply: &mut Vec<u8>) -> Handled {
+        let cluster = self.cluster;
+        tokio::select! {
+            biased;
+            handled = self.fetch_and_answer(reply) => return handled,
+            () = cluster.until_cut_off() => {}
+        }
+
+        self.is_cut_off = true;
+        self.attempt(reply).handled
     }
 
     async fn fetch_and_answer(&mut self, reply: &mut Vec<u8>) -> Handled {
@@ -102,7 +125,8 @@ impl<'a> Remote<'a> {
 
     fn attempt(&mut self, reply: &mut Vec<u8>) -> Attempt {
         let Asked { request, transport, source, aliases } = self.asked;
-        let (state, fetched) = ((self.sources.state)(), Fetched::with(std::mem::take(&mut self.known)));
+        let state = (self.sources.state)();
+        let fetched = Fetched::with(std::mem::take(&mut self.known), self.is_cut_off);
         let context = Context {
             state: &state,
             is_loaded: false,

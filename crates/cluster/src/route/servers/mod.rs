@@ -2,6 +2,7 @@
 //!
 //! A client agent has one such list. A server has one for each other datacenter (`datacenters.rs`).
 
+mod cut_off;
 mod datacenters;
 mod deposed;
 mod hearsay;
@@ -47,8 +48,9 @@ struct List {
     /// Asks for a round of probes.
     doubt: Notify,
     demand: Demand,
-    /// Held during a round of pings, so that slow calls share it.
+    /// Each is held during a round of pings, so that slow calls share it.
     silence: tokio::sync::Mutex<silence::Rounds>,
+    cut_off: tokio::sync::Mutex<Option<cut_off::Round>>,
     election: watch::Sender<Option<Election>>,
     pings: Pings,
     vetter: Vetter,
@@ -63,6 +65,7 @@ impl Default for Servers {
             doubt: Notify::new(),
             demand: Demand::default(),
             silence: tokio::sync::Mutex::default(),
+            cut_off: tokio::sync::Mutex::default(),
             election: watch::Sender::new(None),
             pings: Pings::default(),
             vetter: Vetter::default(),
