@@ -232,6 +232,7 @@ async fn dispatch(api: &Api, route: &Route, req: &mut Request) -> Result<Reply, 
     // A managed cluster replaces a default token that was deleted. The request is then repeated once.
     let mut replaceable = (api.agent.is_managed() && api.token_of(req).is_empty()).then(|| api.secret(""));
     loop {
+        req.keeps_body = replaceable.is_some();
         let (failure, token) = match (authorize_and_handle(api, route, req).await, replaceable.take()) {
             (Err(failure), Some(token)) if failure.is_unknown_token => (failure, token),
             (result, _) => return result,

@@ -57,6 +57,8 @@ pub struct Request {
     pub remote: Option<SocketAddr>,
     /// In a mutex only because a body can be sent but not shared between threads; it is never contended.
     body: Mutex<Option<Incoming>>,
+    /// The request may be repeated, so its body stays available after it was read.
+    pub(super) keeps_body: bool,
 }
 
 /// The query string cannot be decoded (a stray `%`). The request is rejected before a handler sees it.
@@ -93,6 +95,7 @@ impl Request {
             facts,
             remote,
             body: Mutex::new(Some(body)),
+            keeps_body: false,
         })
     }
 
@@ -182,6 +185,9 @@ impl Request {
     /// Reads the whole body, refusing more than `limit` bytes with `too_large`.
     pub async fn body(&mut self, limit: usize, too_large: impl Fn(u64) -> Failure) -> Result<Bytes, Failure> {
         let body = self.receive(limit, too_large).await?;
+        if self.keeps_body {
+            self.put_back(body.clone());
+        }
         if body.len() > net::costly::CHEAP_BYTES_MAX {
             net::costly::begin().await;
         }
