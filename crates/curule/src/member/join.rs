@@ -38,10 +38,19 @@ fn join(invocation: &mut Invocation<'_>, ticket: &Ticket) -> Result<(), String> 
     require_same_host(ticket, &grant)?;
     super::check(&place.runtime, &place.node_id, &grant)?;
 
+    let has_same_settings = place.is_written();
     let start = place.finish(&invocation.program.name)?;
     let role = role(grant.is_server);
     let is_used = grant.invitation == key_id(&ticket.id);
-    if is_used && former_invitation.is_some_and(|former| former != grant.invitation) {
+    for policy in grant.deleted_policies.iter().filter(|_| is_used) {
+        invocation.io.say(format_args!(
+            "The policy {policy:?} was deleted after the invitation was made, so this host's programs lack it.\n\
+             To give them another one, invite the host with -node={} -replace.\n",
+            grant.name
+        ));
+    }
+
+    if is_used && has_same_settings && former_invitation.is_some_and(|former| former != grant.invitation) {
         invocation.io.say(format_args!(
             "{} has the permissions of this invitation now. Its agent needs no restart. If it is off, start it:\n\n    {start}",
             grant.name

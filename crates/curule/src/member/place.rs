@@ -109,6 +109,11 @@ impl Place {
         stored.map_err(|error| failed("write", dir, &error))
     }
 
+    /// Whether `cluster.hcl` has these settings already.
+    pub(super) fn is_written(&self) -> bool {
+        fs::read(self.config_dir.join(FILE)).is_ok_and(|old| old == self.text.as_bytes())
+    }
+
     /// Gives the new files to the owner of the data directory, and writes `cluster.hcl`. Returns the next command.
     pub(super) fn finish(&self, program: &str) -> Result<String, String> {
         let dir = &self.runtime.data_dir;
@@ -117,9 +122,8 @@ impl Place {
             hand_over(&path, &owner).map_err(|error| failed("chown", &path, &error))?;
         }
 
-        let path = self.config_dir.join(FILE);
-        if fs::read(&path).ok().is_none_or(|old| old != self.text.as_bytes()) {
-            self.write_config(&path)?;
+        if !self.is_written() {
+            self.write_config(&self.config_dir.join(FILE))?;
         }
 
         let by_hand = format!("{program} agent -config-dir={}", self.config_dir.display());

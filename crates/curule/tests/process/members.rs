@@ -107,6 +107,13 @@ impl Founder {
         curule(&[&words[..2], &[&address, "-token", &self.token], &words[2..]].concat())
     }
 
+    /// The policy may write the key `a`. Returns its path.
+    fn create_policy(&self, name: &str) -> String {
+        let policy = json!({"Name": name, "Rules": r#"key "a" { policy = "write" }"#});
+        let made = self.agent.put_json("/v1/acl/policy", &policy).header("X-Consul-Token", &self.token).status(200);
+        format!("/v1/acl/policy/{}", made.json()["ID"].as_str().expect("it has an ID"))
+    }
+
     fn invite(&self, flags: &[&str]) -> String {
         self.order(&[&["cluster", "invite"], flags].concat()).expect("it invites")
     }
@@ -232,14 +239,18 @@ fn no_lookup_fails_while_a_running_agent_gets_other_permissions() {
     });
     assert_eq!(register(&client, "old"), 403);
 
+    let moved = host.set_up("join", &["-bind=127.0.0.2", &founder.invite(&["-node=c1", "-replace"])]).unwrap();
+    assert!(moved.contains("restart it if it runs") && !moved.contains("needs no restart"), "{moved}");
+
     assert_refused(founder.host.set_up("join", &[&founder.invite(&["-node=s1", "-replace"])]), "with -server -node=s1");
     assert_refused(host.set_up("join", &[&founder.invite(&["-node=c2"])]), "is for the node \"c2\"");
 }
 
 #[test]
-fn a_lookup_waits_for_the_successor_of_a_deleted_default_token() {
+fn a_request_waits_for_the_successor_of_a_deleted_default_token() {
     let founder = Founder::new(Host::new("s1"), &[]);
-    let (_host, client) = founder.add("c1", &[]);
+    founder.create_policy("keys");
+    let (_host, client) = founder.add("c1", &["-policy=keys"]);
     let delete_token_of = |name: &str| {
         let tokens = founder.get(&founder.agent, "/v1/acl/tokens").json();
         let description = format!("Default token of the member {name}");
@@ -256,6 +267,22 @@ fn a_lookup_waits_for_the_successor_of_a_deleted_default_token() {
         delete_token_of(name);
         assert_eq!(agent.dig("consul.service.consul", "A").ask().answer.len(), 1, "{name}");
     }
+
+    delete_token_of("c1");
+    client.put("/v1/kv/a", "whole").expect(200, "true");
+    client.get("/v1/kv/a?raw").expect(200, "whole");
+}
+
+#[test]
+fn join_names_a_policy_that_was_deleted_since_the_invitation() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let [_, gone] = ["kept", "gone"].map(|name| founder.create_policy(name));
+    let invitation = founder.invite(&["-policy=kept", "-policy=gone"]);
+    founder.agent.delete(gone).header("X-Consul-Token", &founder.token).status(200);
+
+    let said = Host::new("c1").set_up("join", &[&invitation]).unwrap();
+    assert!(said.contains(r#"The policy "gone" was deleted"#) && !said.contains("kept"), "{said}");
+    founder.host.home.logged("the invitation names a deleted policy");
 }
 
 #[test]

@@ -18,6 +18,9 @@ pub struct Grant {
     pub is_server: bool,
     /// The ID of the invitation that it has used.
     pub invitation: String,
+    /// The policies which that invitation has named, and which no longer exist.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub deleted_policies: Vec<String>,
     pub generation: u64,
     /// The member's certificate and, for a server, the roots. PEM.
     pub chain: String,
@@ -64,6 +67,7 @@ impl Grant {
             node_id: server.node_id.clone(),
             addresses: server.addresses.clone(),
         };
+        let invitation = state.member.invitations.get(&member.invitation);
 
         Grant {
             cluster: authority.cluster.clone(),
@@ -72,6 +76,7 @@ impl Grant {
             name: member.name.clone(),
             is_server: member.is_server,
             invitation: member.invitation.clone(),
+            deleted_policies: invitation.map(|used| used.deleted_policies(state)).unwrap_or_default(),
             generation: authority.generation,
             chain: authority.chain_of(member, certificate),
             dates: [certificate.not_before, certificate.not_after],

@@ -159,6 +159,13 @@ impl Invitation {
         *replace && member.is_called(node) && member.is_server == *server && member.invitation != self.id
     }
 
+    /// The names of its policies that no longer exist. Hosts still join, so that autoscaling goes on.
+    #[must_use]
+    pub fn deleted_policies(&self, state: &State) -> Vec<String> {
+        let named = self.terms.policies.iter().zip(&self.policy_ids);
+        named.filter(|(_, id)| state.acl_policy(id).is_none()).map(|(name, _)| name.clone()).collect()
+    }
+
     #[must_use]
     pub fn expires(&self) -> i64 {
         self.created.saturating_add(self.terms.ttl.0 / SECOND)

@@ -103,6 +103,9 @@ impl Endpoint for Enroll {
                 return refusal.filter(|_| matches!(error, Error::Refused(_))).map(Enrolled::Refused).ok_or(error);
             }
             tracing::info!(target: "agent.server.cluster", node = self.host.name, invitation = invitation.id, "a host has joined");
+            for policy in invitation.deleted_policies(&state) {
+                tracing::warn!(target: "agent.server.cluster", node = self.host.name, policy, "the invitation names a deleted policy");
+            }
         }
         self.renew(server, key, shown).await
     }
