@@ -84,31 +84,27 @@ fn a_crash_during_a_backup_keeps_the_last_one() {
     let mut agent = home.start();
     write_megabytes(&agent, 8);
     await_new_backup(&agent);
-    let mut interrupted = Vec::new();
+    let mut interrupted = 0;
     // A backup can end between the look and the signal.
     for _ in 0..10 {
         wait_until("a backup is being written", || !named(store.path(), PARTIAL).is_empty());
         agent.crash();
-        interrupted.extend(named(store.path(), PARTIAL));
+        interrupted += named(store.path(), PARTIAL).len();
         let kept = backups(store.path());
         assert!(!kept.is_empty());
         kept.iter().for_each(|backup| assert_restores(backup, "ballast/31"));
         agent = home.start();
         await_new_backup(&agent);
-        if interrupted.len() >= 2 {
+        if interrupted >= 2 {
             break;
         }
     }
-    assert!(interrupted.len() >= 2);
+    assert!(interrupted >= 2);
 
-    // If a backup takes longer than the interval, one is being written nearly all the time.
-    wait_until("only one backup is left, beside the one that is being written", || {
-        let files = files_in(store.path());
-        let is_running = |file: &PathBuf| file.to_string_lossy().contains(PARTIAL) && !interrupted.contains(file);
-        let running = files.iter().filter(|file| is_running(file)).count();
-
-        running <= 1 && files.len() == running + 1
-    });
+    // On a busy machine, large backups follow each other without a pause.
+    agent.delete("/v1/kv/ballast?recurse").status(200);
+    await_new_backup(&agent);
+    wait_until("only one file is left", || files_in(store.path()).len() == 1);
 }
 
 #[test]
