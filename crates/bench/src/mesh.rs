@@ -8,13 +8,14 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use conformance::free_port;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
 use crate::load::{Connection, request};
-use crate::subject::{Subject, free_port};
+use crate::subject::Subject;
 
 const PROXIES: u8 = 50;
 /// How often the intention is changed.
@@ -43,7 +44,7 @@ pub(crate) async fn run(arguments: &[String]) -> Result<()> {
 }
 
 async fn measure(envoy: &str, binary: &Path) -> Result<String> {
-    let (data, grpc) = (tempfile::tempdir()?, free_port()?);
+    let (data, grpc) = (tempfile::tempdir()?, free_port());
     // By default, Consul sends at most 250 updates a second.
     let settings =
         json!({"ports": {"grpc": grpc}, "disable_update_check": true, "xds": {"update_max_per_second": 1e6}});

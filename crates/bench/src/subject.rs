@@ -1,12 +1,13 @@
 //! Processes under measurement: the agent, and the baseline servers.
 
 use std::io::{BufRead, BufReader};
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use conformance::free_port;
 
 use crate::load::{Connection, request};
 use crate::usage;
@@ -52,10 +53,6 @@ pub(crate) fn binary() -> Result<PathBuf> {
     Ok(path)
 }
 
-pub(crate) fn free_port() -> Result<u16> {
-    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
-}
-
 impl Subject {
     /// Starts a persistent server, or a -dev agent without a directory.
     pub(crate) async fn start(data_dir: Option<&Path>) -> Result<Self> {
@@ -75,7 +72,7 @@ impl Subject {
     ) -> Result<Self> {
         let grpc = settings["ports"]["grpc"].as_i64().unwrap_or(-1);
         settings["limits"] = serde_json::json!({"http_max_conns_per_client": 8000});
-        let (http, dns) = (free_port()?, free_port()?);
+        let (http, dns) = (free_port(), free_port());
         let mut command = Command::new(binary);
         command.arg("agent");
         match data_dir {
@@ -89,8 +86,8 @@ impl Subject {
         command
             .arg(format!("-config-file={}", config.path().display()))
             .args([format!("-http-port={http}"), format!("-dns-port={dns}")])
-            .args([format!("-server-port={}", free_port()?), format!("-serf-lan-port={}", free_port()?)])
-            .args([format!("-serf-wan-port={}", free_port()?), "-log-level=error".to_owned()])
+            .args([format!("-server-port={}", free_port()), format!("-serf-lan-port={}", free_port())])
+            .args([format!("-serf-wan-port={}", free_port()), "-log-level=error".to_owned()])
             .args([&format!("-grpc-port={grpc}"), "-grpc-tls-port=-1"])
             .stdout(Stdio::null());
         let started = Instant::now();

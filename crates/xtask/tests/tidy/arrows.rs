@@ -82,7 +82,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
 
 /// The crates for tests and measurements. Crates that ship may use them only in their tests.
 pub(crate) const TEST_CRATES: &[(&str, &[&str])] = &[
-    ("bench", &["acl", "agent", "api", "cluster", "gossip", "net", "server", "state", "wire", "xds"]),
+    ("bench", &["acl", "agent", "api", "cluster", "conformance", "gossip", "net", "server", "state", "wire", "xds"]),
     // It uses no crate of ours, so that it tests Consul in the same way.
     ("conformance", &[]),
     (
