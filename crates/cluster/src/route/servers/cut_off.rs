@@ -15,8 +15,8 @@ use crate::rpc::{self, RpcClient};
 
 /// The pause before each round of pings.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// With the pause, this is less than the 5 s after which most resolvers give up.
-const PING_TIMEOUT: Duration = Duration::from_secs(3);
+/// With the pause, this is just under the 5 s after which most resolvers give up.
+const PING_TIMEOUT: Duration = Duration::from_millis(3600);
 
 /// The last round of pings.
 #[derive(Debug, Clone, Copy)]
@@ -26,7 +26,7 @@ pub(super) struct Round {
 }
 
 impl Route {
-    /// Returns when this client agent hears no server, after 4 s at the earliest. On a server, it never returns.
+    /// Returns when this client agent hears no server, after 4.6 s at the earliest. On a server, it never returns.
     pub async fn until_cut_off(&self) {
         let Some(servers) = self.servers() else { return pending().await };
         // Refused pings end at once, but an answer from memory may still come.
