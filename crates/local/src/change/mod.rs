@@ -51,6 +51,8 @@ pub enum Change {
         id: String,
         status: Status,
         output: String,
+        /// The request has no token, so the agent's default token counts.
+        uses_default_token: bool,
     },
     /// Enables maintenance mode for a service or for the node.
     EnterMaintenance {
@@ -122,7 +124,7 @@ impl Change {
                 local.check(id).ok_or_else(|| unknown_check(id))?;
                 draft.remove_check(id);
             }
-            Change::Heartbeat { id, status, output } => draft.heartbeat(id, *status, output)?,
+            Change::Heartbeat { id, status, output, .. } => draft.heartbeat(id, *status, output)?,
             Change::EnterMaintenance { service_id, reason, token } => {
                 draft.enter_maintenance(
                     maintenance_id(local, service_id.as_deref())?,

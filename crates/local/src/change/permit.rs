@@ -14,9 +14,9 @@ use state::{Error, Folded};
 
 use super::Change;
 use super::register::with_ids;
-use crate::Local;
 use crate::check::definition::CheckType;
 use crate::sidecar::default_checks;
+use crate::{Local, LocalCheck, Source};
 
 /// Each check gets a copy of the ID, name and tags of its service. This bounds the copies of one registration.
 const COPIED_BYTES_MAX: usize = 32 << 20;
@@ -57,16 +57,26 @@ impl Change {
             | Change::EnterMaintenance { service_id: Some(id), .. }
             | Change::LeaveMaintenance { service_id: Some(id) } => Ok(permit.change_service(id)?),
             Change::DeregisterCheck { id } | Change::Heartbeat { id, .. } => {
-                // After a restart in an outage, the agent knows no permissions. A healthy service must not look failed.
-                let is_heartbeat = matches!(self, Change::Heartbeat { .. });
                 let key = Folded::from(id.as_str());
-                let mut guarded = local.checks_like(&key).filter(|own| !(is_heartbeat && may.stands_for(&own.token)));
+                let mut guarded = local.checks_like(&key).filter(|own| !self.is_heartbeat_of_owner(own, may));
                 Ok(guarded.try_for_each(|own| permit.change_check(&own.check))?)
             }
             Change::EnterMaintenance { service_id: None, .. }
             | Change::LeaveMaintenance { service_id: None }
             | Change::Reload { .. }
             | Change::Reconfigure { .. } => Ok(()),
+        }
+    }
+
+    /// After a restart in an outage, the agent knows no permissions. A healthy service must not look failed, so the token
+    /// that has registered a check may go on reporting it.
+    fn is_heartbeat_of_owner(&self, check: &LocalCheck, may: &dyn Authorizer) -> bool {
+        let Change::Heartbeat { uses_default_token, .. } = self else { return false };
+        let is_of_default_token = check.token.is_empty() && check.source == Source::Api;
+
+        match may.secret() {
+            Some(default) if *uses_default_token && is_of_default_token => may.stands_for(default.expose()),
+            _ => may.stands_for(&check.token),
         }
     }
 }

@@ -57,7 +57,7 @@ fn deregister(id: &str) -> Change {
 }
 
 fn beat(id: &str, status: Status, output: &str) -> Change {
-    Change::Heartbeat { id: id.into(), status, output: output.into() }
+    Change::Heartbeat { id: id.into(), status, output: output.into(), uses_default_token: false }
 }
 
 fn reload(services: Value) -> Change {

@@ -69,7 +69,8 @@ impl Clients {
                     .choose(rng)
                     .expect("a choice");
                 let output = rng.random_range(0..3).to_string();
-                return (Change::Heartbeat { id: ttl_id(service), status, output }, Intent::Status(status));
+                let heartbeat = Change::Heartbeat { id: ttl_id(service), status, output, uses_default_token: false };
+                return (heartbeat, Intent::Status(status));
             }
             16 => {
                 let mut check = ttl_check(format!("{service}:extra"));

@@ -424,11 +424,11 @@ impl World {
     fn plant(&mut self, service: &str, change: Change) -> Change {
         let local = self.process.owner.local();
         match (self.planted, change) {
-            (Planted::StatusNeedsDisk, Change::Heartbeat { id, status, output })
+            (Planted::StatusNeedsDisk, Change::Heartbeat { id, status, output, uses_default_token })
                 if self.disk.condition() == Condition::Full =>
             {
                 let old = local.check(&ttl_id(service)).and_then(|own| Status::parse(&own.check.status));
-                Change::Heartbeat { id, status: old.unwrap_or(status), output }
+                Change::Heartbeat { id, status: old.unwrap_or(status), output, uses_default_token }
             }
             // Without an overlap, both steps together have the right result.
             (Planted::RegistrationInSteps, Change::RegisterService { mut definition, token, .. })

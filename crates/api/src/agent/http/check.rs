@@ -114,7 +114,8 @@ async fn heartbeat(
     status: Status,
 ) -> Result<Reply, Failure> {
     let id = req.rest(prefix).to_owned();
-    apply(api, caller, Change::Heartbeat { id, status, output: req.param("note").unwrap_or("").to_owned() }).await
+    let output = req.param("note").unwrap_or("").to_owned();
+    apply(api, caller, Change::Heartbeat { id, status, output, uses_default_token: caller.token.is_empty() }).await
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -131,5 +132,7 @@ async fn update(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, 
         decode::strict(&body).map_err(|error| Failure::bad_request(format!("Request decode failed: {error}")))?;
     let status = Status::parse(&update.status)
         .ok_or_else(|| Failure::bad_request(format!("Invalid check status: '{}'", update.status)))?;
-    apply(api, caller, Change::Heartbeat { id, status, output: update.output }).await
+
+    let output = update.output;
+    apply(api, caller, Change::Heartbeat { id, status, output, uses_default_token: caller.token.is_empty() }).await
 }
