@@ -68,7 +68,13 @@ impl Place {
         let data_dir = parsed.given("data-dir").map(absolute).transpose()?.unwrap_or_default();
         let given = settings(part.is_server, [node, part.datacenter, &data_dir.to_string_lossy(), parsed.text("bind")]);
         let default = hcl("defaults", &format!("data_dir = {}", quote(DEFAULT_DATA_DIR)));
-        let wanted = load([vec![default], files.clone(), vec![hcl("flags", &given)]].concat())?;
+        let current = [vec![default], files.clone()].concat();
+        let wanted = load([current.clone(), vec![hcl("flags", &given)]].concat())?;
+        if files.iter().any(|file| file.name == path)
+            && let Ok(current) = load(current)
+        {
+            require_same_member(&path, &current.data_dir, &wanted.data_dir)?;
+        }
 
         // Then the file in its place among the others, which may override it.
         let text = [HEADER, &settings(part.is_server, identifying(&wanted).each_ref().map(String::as_str))].concat();
@@ -142,6 +148,19 @@ impl Place {
         cli::file::replace(path, self.text.as_bytes(), 0o644)?;
         platform::files::set_mode(path, 0o644).map_err(|error| failed("chmod", path, &error))
     }
+}
+
+/// A member's `cluster.hcl` may get another data directory only if its key has moved there.
+fn require_same_member(file: &str, current: &Path, wanted: &Path) -> Result<(), String> {
+    let key = |dir| Files::of(dir).key().ok().flatten().map(|key| key.public_digest());
+    if key(current).is_none_or(|current| Some(current) == key(wanted)) {
+        return Ok(());
+    }
+
+    Err(format!(
+        "{file} is that of the member in {}. Use another -config-dir, or remove the file to give that member up",
+        current.display()
+    ))
 }
 
 const KEYS: [&str; 4] = ["node_name", "datacenter", "data_dir", "bind_addr"];
