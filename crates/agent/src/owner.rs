@@ -16,6 +16,7 @@ use futures_util::{FutureExt, StreamExt};
 use local::Now;
 use local::change::Change;
 use local::owner::{Effect, Input, Notice, Owner, Request};
+use state::member::Refusal;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Duration, Instant, sleep_until};
 
@@ -44,6 +45,10 @@ impl Agent {
     /// do not answer.
     pub async fn change(&self, change: Change, may: &Arc<dyn Authorizer>) -> Result<(), Error> {
         cluster::rpc::audit::report(|| crate::audit::object_of(&change, &self.settings().node_name));
+        if matches!(change, Change::RegisterService { .. } | Change::RegisterCheck { .. }) && self.is_expelled() {
+            return Err(state::Error::from(Refusal::Expelled).into());
+        }
+
         let registered = match &change {
             Change::RegisterService { definition: own, .. } => {
                 Some(if own.id.is_empty() { &own.name } else { &own.id }.clone())

@@ -570,6 +570,11 @@ impl Server {
         self.shared.has_caught_up.load(Ordering::Acquire)
     }
 
+    /// An expelled server serves no reads, not even `stale` ones.
+    pub fn set_expelled(&self, is_expelled: bool) {
+        self.shared.stand(|standing| standing.is_expelled = is_expelled);
+    }
+
     /// Whether this server may answer `default` reads at this moment without asking its peers.
     #[must_use]
     pub(crate) fn holds_lease(&self) -> bool {

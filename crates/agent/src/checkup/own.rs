@@ -83,7 +83,7 @@ impl Agent {
             late_probes: self.late_probes().await.unwrap_or(0),
             doubles: self.doubles().await,
             renewal_fault: self.shared.membership.get().and_then(|own| own.lasting_fault()).unwrap_or_default(),
-            is_expelled: self.shared.membership.get().is_some_and(|own| own.is_expelled()),
+            is_expelled: self.is_expelled(),
         }
     }
 

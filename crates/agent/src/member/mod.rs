@@ -143,6 +143,10 @@ impl Agent {
         self.shared.membership.get().is_some()
     }
 
+    pub(crate) fn is_expelled(&self) -> bool {
+        self.shared.membership.get().is_some_and(|own| own.is_expelled())
+    }
+
     /// Whether a caller at this address may not use the default token. The cluster gives that to the host's own programs.
     #[must_use]
     pub fn withholds_default_token(&self, caller: Option<IpAddr>) -> bool {

@@ -129,7 +129,11 @@ impl Membership {
         }
 
         let answer = answer?;
-        self.is_expelled.store(matches!(answer, Enrolled::Refused(Refusal::Expelled)), Ordering::Relaxed);
+        let is_expelled = matches!(answer, Enrolled::Refused(Refusal::Expelled));
+        self.is_expelled.store(is_expelled, Ordering::Relaxed);
+        if let Some(server) = agent.cluster().server() {
+            server.set_expelled(is_expelled);
+        }
 
         let stored = match (answer, &self.host.invitation) {
             (Enrolled::Granted(grant), _) => Stored { grant: *grant, seeds: before.seeds.clone() },

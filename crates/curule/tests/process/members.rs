@@ -11,6 +11,8 @@ use nix::sys::signal::Signal;
 use crate::fixture::{FAST, Fixture};
 use crate::harness::{Home, Process, files_in, wait_until};
 
+const SERVFAIL: u8 = 2;
+
 /// A machine. Its ports outlive its agents, as the addresses in an invitation need.
 struct Host {
     home: Home,
@@ -371,6 +373,8 @@ fn an_expelled_leader_gets_nothing_more_and_a_host_that_was_off_catches_up() {
 
     founder.host.home.logged("failed to fetch the certificate");
     assert_ne!(founder.get(&founder.agent, "/v1/kv/later?stale").code, 200);
+    wait_until("it serves no old data", || founder.agent.dig("s2.node.consul", "A").ask().code == SERVFAIL);
+    assert_eq!(founder.get(&founder.agent, "/v1/catalog/nodes?stale").code, 500);
     founder.await_healthy_voters(&s2, 2);
     assert_eq!(founder.host.gossip_keys(), old_keys);
     assert_ne!(second.gossip_keys(), old_keys);
@@ -491,6 +495,7 @@ fn an_image_joins_with_the_invitation_of_its_group_and_again_after_it_was_forgot
 
     founder.order(&["cluster", "expel", "-group=web"]).unwrap();
     assert_refused(Host::new("web-2").set_up("join", &[&invitation]), "revoked");
+    wait_until("it takes no registration", || register(&agent, "web") == 500);
 
     founder.order(&["cluster", "expel", "-group=web"]).unwrap();
     assert_eq!(founder.host.home.log().matches("expelled: nodes=").count(), 1, "repeating it changes nothing");
