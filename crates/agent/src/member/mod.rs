@@ -53,6 +53,16 @@ pub struct Host {
     pub invitation: Option<Ticket>,
 }
 
+/// What has come of waiting for the successor of an unknown token.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NewToken {
+    /// The request can be repeated.
+    InUse,
+    Late,
+    /// The cluster does not replace that token.
+    Never,
+}
+
 /// A running member.
 pub struct Membership {
     host: Host,
@@ -157,19 +167,18 @@ impl Agent {
     }
 
     /// Call it when the servers do not know `token`. If it is this host's default token, the leader replaces it.
-    /// Returns whether the agent has the new one, so that the request can be repeated.
-    pub async fn await_new_default_token(&self, token: &Secret) -> bool {
+    pub async fn await_new_default_token(&self, token: &Secret) -> NewToken {
         let membership = self.shared.membership.get().filter(|own| !own.is_expelled() && own.has_granted(token));
-        let Some(membership) = membership else { return false };
+        let Some(membership) = membership else { return NewToken::Never };
         // A new server lacks all tokens.
         if self.cluster().server().is_some_and(|server| !server.has_caught_up()) {
-            return false;
+            return NewToken::Never;
         }
 
         let is_fetched = membership.stored().grant.default_token != *token;
         let deadline =
             if is_fetched { Instant::now() + NEW_TOKEN_WAIT } else { membership.want_new_token(Instant::now()) };
-        timeout_at(deadline, self.default_token_replaced(token)).await.is_ok()
+        timeout_at(deadline, self.default_token_replaced(token)).await.map_or(NewToken::Late, |()| NewToken::InUse)
     }
 
     pub(crate) fn take_key_hint(&self, payload: &[u8]) {

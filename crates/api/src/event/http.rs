@@ -72,7 +72,7 @@ async fn fire(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Fa
 /// Compat: blocks while the index equals the given one, since event indexes are not monotonic; no jitter, no leader
 /// headers.
 async fn list(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
-    let wait = match req.filled("wait") {
+    let wait = match req.wait() {
         None => WAIT_MAX,
         Some(text) => GoDuration::parse(text).map_err(|_| Failure::bad_request("Invalid wait time"))?.to_std(),
     };

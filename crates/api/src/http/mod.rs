@@ -36,6 +36,7 @@ use std::net::SocketAddr;
 use std::ops::ControlFlow;
 use std::time::Instant;
 
+use agent::member::NewToken;
 use cluster::rpc::audit::Protocol;
 use futures_util::future::BoxFuture;
 use http::header::{self, HeaderName, HeaderValue};
@@ -51,6 +52,7 @@ pub use self::options::{Options, asked_datacenter, elsewhere, read_options, toke
 pub use self::path::{cleaned, is_printable};
 pub use self::read::{BodyMeta, FILTERED, Rendered, X_CACHE, failed, serve_query, set_cache, set_meta, set_txn_meta};
 pub use self::reply::{Body, JSON, PLAIN, Reply};
+use self::request::Attempt;
 pub use self::request::{Incoming, Request};
 pub use self::route::{Answer, Caller, Decides, Guard, Handler, Route, Routes};
 pub use self::row_params::{Filtering, answer_key, node_meta, peer, source, tags};
@@ -231,15 +233,21 @@ async fn dispatch(api: &Api, route: &Route, req: &mut Request) -> Result<Reply, 
 
     // A managed cluster replaces a default token that was deleted. The request is then repeated once.
     let mut replaceable = (api.agent.is_managed() && api.token_of(req).is_empty()).then(|| api.secret(""));
+    if replaceable.is_some() {
+        req.attempt = Attempt::First;
+    }
+
     loop {
-        req.keeps_body = replaceable.is_some();
         let (failure, token) = match (authorize_and_handle(api, route, req).await, replaceable.take()) {
             (Err(failure), Some(token)) if failure.is_unknown_token => (failure, token),
             (result, _) => return result,
         };
         // Boxed, so that parked queries do not keep room for it.
-        if !Box::pin(api.agent.await_new_default_token(&token)).await || !req.is_unread() {
-            return Err(failure);
+        match Box::pin(api.agent.await_new_default_token(&token)).await {
+            NewToken::InUse if req.is_unread() => req.attempt = Attempt::Second,
+            // A program may take 403 as final.
+            NewToken::Late => return Err(Failure::internal("this host still waits for its new default token")),
+            NewToken::InUse | NewToken::Never => return Err(failure),
         }
     }
 }

@@ -59,7 +59,7 @@ pub fn elsewhere<'r>(api: &Api, req: &'r Request) -> Option<&'r str> {
 
 /// `?wait` and `?index`.
 fn wait(req: &Request) -> Result<(Index, Option<Duration>), Failure> {
-    let wait = match req.filled("wait") {
+    let wait = match req.wait() {
         None => None,
         Some(text) => {
             let wait = GoDuration::parse(text).map_err(|_| Failure::bad_request("Invalid wait time"))?;

@@ -57,8 +57,16 @@ pub struct Request {
     pub remote: Option<SocketAddr>,
     /// In a mutex only because a body can be sent but not shared between threads; it is never contended.
     body: Mutex<Option<Incoming>>,
-    /// The request may be repeated, so its body stays available after it was read.
-    pub(super) keeps_body: bool,
+    pub(super) attempt: Attempt,
+}
+
+/// A request is repeated if the agent's default token is replaced meanwhile.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Attempt {
+    Only,
+    /// The body stays available after it was read.
+    First,
+    Second,
 }
 
 /// The query string cannot be decoded (a stray `%`). The request is rejected before a handler sees it.
@@ -95,7 +103,7 @@ impl Request {
             facts,
             remote,
             body: Mutex::new(Some(body)),
-            keeps_body: false,
+            attempt: Attempt::Only,
         })
     }
 
@@ -109,6 +117,12 @@ impl Request {
     #[must_use]
     pub fn filled(&self, name: &str) -> Option<&str> {
         self.param(name).filter(|value| !value.is_empty())
+    }
+
+    /// `?wait`. A repeated query has waited already, and its client may soon give up.
+    #[must_use]
+    pub fn wait(&self) -> Option<&str> {
+        if self.attempt == Attempt::Second { Some("1ms") } else { self.filled("wait") }
     }
 
     /// Whether there are any parameters.
@@ -185,7 +199,7 @@ impl Request {
     /// Reads the whole body, refusing more than `limit` bytes with `too_large`.
     pub async fn body(&mut self, limit: usize, too_large: impl Fn(u64) -> Failure) -> Result<Bytes, Failure> {
         let body = self.receive(limit, too_large).await?;
-        if self.keeps_body {
+        if self.attempt == Attempt::First {
             self.put_back(body.clone());
         }
         if body.len() > net::costly::CHEAP_BYTES_MAX {

@@ -75,7 +75,7 @@ async fn list(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Fa
 async fn show(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let id = req.rest("/v1/agent/service/").to_owned();
     let known = req.filled("hash").map(str::to_owned);
-    let wait = match req.filled("wait") {
+    let wait = match req.wait() {
         None => None,
         Some(text) => Some(GoDuration::parse(text).map_err(|_| Failure::bad_request("Invalid wait time"))?.to_std()),
     };
