@@ -63,6 +63,22 @@ impl State {
         })
     }
 
+    /// What replaces this token if it is a member's. The successor has the same permissions, so an operator's edits hold.
+    #[must_use]
+    pub fn successor_of_token(&self, accessor: &str, fresh: impl Fn() -> FreshIds, now: i64) -> Option<NewTokens> {
+        let old = self.acl_token(accessor)?;
+        let member = self.members().find(|member| member.accessors().contains(&&old.accessor_id))?;
+        let mut tokens = NewTokens::new(&self.authority()?.datacenter, member, [fresh(), fresh()], now);
+
+        let new = if member.agent_token == old.accessor_id { &mut tokens.agent } else { &mut tokens.default };
+        new.policies.clone_from(&old.policies);
+        new.roles.clone_from(&old.roles);
+        new.service_identities.clone_from(&old.service_identities);
+        new.node_identities.clone_from(&old.node_identities);
+        new.templated_policies.clone_from(&old.templated_policies);
+        Some(tokens)
+    }
+
     pub fn members_lacking_tokens(&self) -> impl Iterator<Item = &Member> {
         self.members().filter(|member| self.lacks_token(member))
     }

@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
-use acl::{Authorizer, Secret};
+use acl::{AllowAll, Authorizer, Secret};
+use futures_util::future::OptionFuture;
 use serde::{Deserialize, Serialize};
 use server::wall_clock;
-use state::Level;
 use state::acl::admit::{FreshIds, Lifetimes, Origin};
 use state::acl::{AclCommand, Token, TokenBatchDelete, TokenBatchSet, admit};
+use state::member::MemberCommand;
+use state::{Command, Level};
 
 use super::{change_acls, fresh_id, is_local_token, permit_acl_change};
 use crate::route::endpoint::Endpoint;
@@ -127,8 +129,19 @@ impl Endpoint for TokenDelete {
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<String, Error> {
         let state = permit_acl_change(server, &**may)?;
         admit::deletable_token(&state, &self.token_id, may.secret().map_or("", Secret::expose))?;
-        let token_ids = vec![self.token_id.clone()];
-        change_acls(server, AclCommand::TokenDelete(TokenBatchDelete { token_ids })).await?;
+        let successor = state.successor_of_token(&self.token_id, new_token_ids, wall_clock().unix_seconds());
+        let delete = AclCommand::TokenDelete(TokenBatchDelete { token_ids: vec![self.token_id.clone()] });
+
+        // Both are proposed before either is awaited, so they share a round of Raft. If the second one is lost, the leader
+        // makes a token from the member's invitation.
+        let deleted = server.write(Command::Acl(delete), &AllowAll);
+        let reissue = successor.map(|tokens| Command::Member(MemberCommand::Reissue(vec![tokens])));
+        let reissued = OptionFuture::from(reissue.map(|command| server.write(command, &AllowAll)));
+
+        deleted.await?;
+        if let Some(Err(error)) = reissued.await {
+            tracing::warn!(target: "agent.server.cluster", %error, "failed to copy the permissions of a member's token");
+        }
         Ok(self.token_id)
     }
 }
