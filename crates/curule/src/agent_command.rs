@@ -125,7 +125,9 @@ async fn serve(flags: Flags, arguments: Vec<String>, inherited: Inherited) -> u8
     // Compat: there is no banner before JSON logs.
     let has_banner = !prepared.runtime.logging.json;
     let logbook = Arc::clone(&prepared.logbook);
-    logbook.release(if has_banner { banner::text(&prepared.runtime, &prepared.node_id) } else { String::new() });
+    let of_member = Box::pin(member::preview(&prepared.runtime, &prepared.arguments)).await;
+    let shown = of_member.as_ref().unwrap_or(&prepared.runtime);
+    logbook.release(if has_banner { banner::text(shown, &prepared.node_id) } else { String::new() });
     for warning in &prepared.warnings {
         tracing::warn!(target: "agent", "{warning}");
     }

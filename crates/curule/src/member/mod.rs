@@ -11,7 +11,7 @@ use agent::member::{Files, Host, Membership, Stored};
 use cli::Command;
 use cluster::Backoff;
 use config::sources::Source;
-use config::{Format, Runtime};
+use config::{Flags, Format, Runtime};
 use net::blocking::{CREDENTIALS, DATA_DIRECTORY};
 use net::tls::members::Members;
 use serde_json::json;
@@ -89,6 +89,20 @@ pub(crate) async fn open(runtime: &Runtime, node_id: &str, tls: Members) -> Resu
     Membership::new(host, key, stored, tls)
 }
 
+/// The settings that a member will have once [`open`] has returned, as far as the banner shows them. An image's
+/// configuration names neither ACLs nor the datacenter.
+pub(crate) async fn preview(runtime: &Runtime, arguments: &[String]) -> Option<Runtime> {
+    let files = runtime.is_managed().then(|| Files::of(&runtime.data_dir))?;
+    let datacenter = match DATA_DIRECTORY.run(move || files.stored()).await.ok()? {
+        Some(stored) => stored.grant.datacenter,
+        None => read_invitation(runtime).await.ok()??.datacenter,
+    };
+
+    let flags = Flags::parse(arguments).ok()?;
+    let base = secured_with(&json!({"datacenter": datacenter}));
+    CREDENTIALS.run(move || config::load_here_over(base, flags).ok().map(|loaded| loaded.runtime)).await
+}
+
 fn lacks_identity(dir: &Path) -> String {
     format!(
         "this host has no identity in {}. Run `curule cluster join` with an invitation, with -replace if it was a member",
@@ -113,7 +127,12 @@ async fn join_patiently(host: &Host, ticket: &Ticket) -> Stored {
     let mut failures = 0;
     loop {
         match agent::member::join(host, ticket, || Ok(())).await {
-            Ok(stored) => return stored,
+            Ok(stored) => {
+                for policy in &stored.grant.deleted_policies {
+                    tracing::warn!(target: "agent.cluster", policy, "the invitation names a deleted policy");
+                }
+                return stored;
+            }
             Err(error) => tracing::error!(target: "agent.cluster", error, "failed to join the cluster, will retry"),
         }
         failures += 1;
@@ -128,14 +147,16 @@ pub(crate) fn sources(at_start: &Stored, current: &Grant) -> Vec<Source> {
     // Names and clouds may lead to newer servers. An address with a port is one for RPC.
     let seeds = seeds.iter().filter(|seed| !seed.contains(':') || seed.contains("provider="));
 
-    let granted = json!({
+    secured_with(&json!({
         "node_name": grant.name,
         "datacenter": grant.datacenter,
         "server": grant.is_server,
         "retry_join": Vec::from_iter(grant.gossip_addresses().chain(seeds)),
         "acl": {"tokens": {"agent": current.agent_token.expose(), "default": current.default_token.expose()}},
-    });
+    }))
+}
 
+fn secured_with(granted: &serde_json::Value) -> Vec<Source> {
     let source = |format, text: &str| Source { name: "identity".to_owned(), format, text: text.into() };
     vec![source(Format::Hcl, SECURED), source(Format::Json, &granted.to_string())]
 }

@@ -475,9 +475,18 @@ fn a_backup_restores_onto_a_new_machine_and_client_agents_follow() {
 
 #[test]
 fn an_image_joins_with_the_invitation_of_its_group_and_again_after_it_was_forgotten() {
-    let founder = Founder::new(Host::new("s1"), &[]);
-    let invitation =
-        founder.invite(&["-group=web", "-node-prefix=web-", "-service=web", "-uses=0", "-forget-after=8s"]);
+    let founder = Founder::new(Host::new("s1"), &["-datacenter=east"]);
+    let policy = founder.create_policy("gone");
+    let invitation = founder.invite(&[
+        "-group=web",
+        "-node-prefix=web-",
+        "-service=web",
+        "-policy=gone",
+        "-uses=0",
+        "-forget-after=8s",
+    ]);
+    founder.agent.delete(policy).header("X-Consul-Token", &founder.token).status(200);
+
     let host = Host::new("web-1");
     let file = host.home.write("invitation", &invitation);
     let image = json!({"node_name": host.name, "bind_addr": "127.0.0.1", "data_dir": host.home.data_dir(), "cluster": {"invitation_file": file}});
@@ -486,6 +495,9 @@ fn an_image_joins_with_the_invitation_of_its_group_and_again_after_it_was_forgot
     let agent = host.start();
     founder.await_current(&founder.agent, "web-1");
     assert_eq!(register(&agent, "web"), 200);
+    for line in ["Datacenter: 'east'", "ACL Enabled: true", "ACL Default Policy: deny", "names a deleted policy"] {
+        host.home.logged(line);
+    }
 
     agent.signal(Signal::SIGSTOP);
     wait_until("it is forgotten", || founder.member(&founder.agent, "web-1").is_none());
