@@ -4,6 +4,7 @@ use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::Duration;
 
 use conformance::{Agent, Answer, Value, free_port, json};
 use nix::sys::signal::Signal;
@@ -114,6 +115,19 @@ impl Founder {
         let policy = json!({"Name": name, "Rules": r#"key "a" { policy = "write" }"#});
         let made = self.agent.put_json("/v1/acl/policy", &policy).header("X-Consul-Token", &self.token).status(200);
         format!("/v1/acl/policy/{}", made.json()["ID"].as_str().expect("it has an ID"))
+    }
+
+    /// The path of a member's default token.
+    fn default_token(&self, name: &str) -> String {
+        let tokens = self.get(&self.agent, "/v1/acl/tokens").json();
+        let description = format!("Default token of the member {name}");
+        let own = tokens.as_array().into_iter().flatten().find(|token| token["Description"] == *description);
+
+        format!("/v1/acl/token/{}", own.and_then(|own| own["AccessorID"].as_str()).expect("it has the token"))
+    }
+
+    fn delete_default_token(&self, name: &str) {
+        self.agent.delete(self.default_token(name)).header("X-Consul-Token", &self.token).status(200);
     }
 
     fn invite(&self, flags: &[&str]) -> String {
@@ -253,26 +267,67 @@ fn a_request_waits_for_the_successor_of_a_deleted_default_token() {
     let founder = Founder::new(Host::new("s1"), &[]);
     founder.create_policy("keys");
     let (_host, client) = founder.add("c1", &["-policy=keys"]);
-    let delete_token_of = |name: &str| {
-        let tokens = founder.get(&founder.agent, "/v1/acl/tokens").json();
-        let description = format!("Default token of the member {name}");
-        let own = tokens.as_array().unwrap().iter().find(|token| token["Description"] == *description).unwrap();
-
-        let path = format!("/v1/acl/token/{}", own["AccessorID"].as_str().unwrap());
-        founder.agent.delete(path).header("X-Consul-Token", &founder.token).status(200);
-    };
 
     for (agent, name) in [(&client, "c1"), (&founder.agent, "s1")] {
-        delete_token_of(name);
+        founder.delete_default_token(name);
         assert_eq!(agent.get("/v1/health/service/consul").status(200).json()[0]["Node"]["Node"], "s1");
 
-        delete_token_of(name);
+        founder.delete_default_token(name);
         assert_eq!(agent.dig("consul.service.consul", "A").ask().answer.len(), 1, "{name}");
     }
 
-    delete_token_of("c1");
+    founder.delete_default_token("c1");
     client.put("/v1/kv/a", "whole").expect(200, "true");
     client.get("/v1/kv/a?raw").expect(200, "whole");
+}
+
+#[test]
+fn a_blocking_query_outlives_two_deletions_of_the_default_token() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let (_host, client) = founder.add("c1", &[]);
+    let index = client.get("/v1/health/service/none").status(200).header("X-Consul-Index").to_owned();
+
+    std::thread::scope(|scope| {
+        let query = scope.spawn(|| client.get(format!("/v1/health/service/none?index={index}&wait=8s")).send().code);
+        for _ in 0..2 {
+            std::thread::sleep(Duration::from_secs(1));
+            founder.delete_default_token("c1");
+        }
+        assert_eq!(query.join().unwrap(), 200);
+    });
+}
+
+#[test]
+fn the_successor_of_a_deleted_token_keeps_its_edits() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let (_host, client) = founder.add("c1", &["-service=web", "-service=db"]);
+    let edit = json!({"ServiceIdentities": [{"ServiceName": "web"}], "Description": "Default token of the member c1"});
+    founder.agent.put_json(founder.default_token("c1"), &edit).header("X-Consul-Token", &founder.token).status(200);
+
+    founder.delete_default_token("c1");
+    let successor = client.get("/v1/acl/token/self").status(200).json();
+    assert_eq!(successor["ServiceIdentities"], edit["ServiceIdentities"]);
+    assert_eq!(["web", "db"].map(|name| register(&client, name)), [200, 403]);
+}
+
+#[test]
+fn heartbeats_without_a_token_go_on_after_a_restart_in_an_outage() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let host = Host::new("c1");
+    host.home.write("etc/check.hcl", r#"check { id = "configured", name = "configured", ttl = "1h" }"#);
+    host.set_up("join", &[&founder.invite(&["-service=web"])]).unwrap();
+
+    let client = host.start();
+    founder.await_current(&founder.agent, "c1");
+    client.put_json("/v1/agent/service/register", &json!({"Name": "web", "Check": {"TTL": "1h"}})).status(200);
+
+    founder.agent.crash();
+    client.crash();
+    let client = host.start();
+    let pass = |id: &str| client.put(format!("/v1/agent/check/pass/{id}"), "");
+    pass("service:web").status(200);
+    pass("service:web").header("X-Consul-Token", "other").status(403);
+    pass("configured").status(403);
 }
 
 #[test]
@@ -525,7 +580,7 @@ fn a_cluster_that_was_set_up_by_hand_bars_the_node_id() {
     // Autopilot would add a running server again after three seconds.
     for _ in 0..50 {
         assert_eq!(members[0].1.get("/v1/status/peers").json().as_array().unwrap().len(), 2);
-        std::thread::sleep(std::time::Duration::from_millis(100));
+        std::thread::sleep(Duration::from_millis(100));
     }
     assert_ne!(members[2].1.get("/v1/kv/later?stale").send().code, 200);
 }
