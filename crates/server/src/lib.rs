@@ -570,9 +570,9 @@ impl Server {
         self.shared.has_caught_up.load(Ordering::Acquire)
     }
 
-    /// An expelled server serves no reads, not even `stale` ones.
-    pub fn set_expelled(&self, is_expelled: bool) {
-        self.shared.stand(|standing| standing.is_expelled = is_expelled);
+    /// Stops or resumes all reads, even `stale` ones.
+    pub fn withhold_state(&self, is_withheld: bool) {
+        self.shared.stand(|standing| standing.is_withheld = is_withheld);
     }
 
     /// Whether this server may answer `default` reads at this moment without asking its peers.

@@ -31,7 +31,7 @@ pub(crate) struct Standing {
     /// The replica's thread has not finished a turn for an election timeout.
     pub is_blocked: bool,
     /// The cluster has expelled this server, so its state is behind for good.
-    pub is_expelled: bool,
+    pub is_withheld: bool,
     /// `None` unless it is recent.
     pub heartbeat: Option<Heartbeat>,
     /// The commit index that the cluster has reached while this server was frozen.
@@ -61,7 +61,7 @@ impl Standing {
             let leader = heartbeat.map(|heartbeat| heartbeat.leader.clone());
             view = Arc::new(ClusterView { leads: false, led_term: 0, leader, ..ClusterView::clone(&view) });
         }
-        (view, self.is_readable && !is_behind && !self.is_expelled)
+        (view, self.is_readable && !is_behind && !self.is_withheld)
     }
 }
 

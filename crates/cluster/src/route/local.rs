@@ -47,6 +47,7 @@ pub(super) struct Parts {
     writes: TaskTracker,
     /// Whether this server has left the cluster and is about to stop.
     has_left: AtomicBool,
+    is_expelled: AtomicBool,
     pub times_all_calls: AtomicBool,
     request_limiter: RequestLimiter,
     pub federation: Federation,
@@ -78,6 +79,7 @@ impl LocalServer {
             fence: parking_lot::Mutex::default(),
             writes: TaskTracker::new(),
             has_left: AtomicBool::new(false),
+            is_expelled: AtomicBool::new(false),
             times_all_calls: AtomicBool::new(false),
             request_limiter: RequestLimiter::default(),
             federation: Federation::new(federation, client.clone()),
@@ -113,6 +115,12 @@ impl LocalServer {
         self.parts.has_left.store(true, Ordering::Relaxed);
     }
 
+    /// An expelled server serves no reads, and gives the calls of other agents back at once.
+    pub fn set_expelled(&self, is_expelled: bool) {
+        self.parts.is_expelled.store(is_expelled, Ordering::Relaxed);
+        self.withhold_state(is_expelled);
+    }
+
     /// Keep the result until the call is answered. With the error, its agent sends it to another server.
     pub(crate) fn accept_write(&self) -> Result<TaskTrackerToken, Error> {
         let running = self.parts.writes.token();
@@ -141,7 +149,8 @@ impl LocalServer {
             Some(Some(leader)) => self.address_of(&leader).parse().map_or(Leader::Unknown, Leader::Other),
             Some(None) => self.parts.hearsay.leader().map_or(Leader::Unknown, Leader::Other),
         };
-        View::Server { leads, leader, has_left: self.parts.has_left.load(Ordering::Relaxed) }
+        let has_left = self.parts.has_left.load(Ordering::Relaxed) || self.parts.is_expelled.load(Ordering::Relaxed);
+        View::Server { leads, leader, has_left }
     }
 
     /// Refuses a write that a newer one of its agent has overtaken. Propose the write without waiting after this.

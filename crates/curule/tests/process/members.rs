@@ -407,6 +407,30 @@ fn repeating_a_command_changes_nothing_and_another_cluster_is_refused() {
     fs::remove_dir_all(other.host.home.data_dir()).unwrap();
     assert_eq!(other.host.launch().wait(), 1);
     other.host.home.logged("has no identity");
+    let token_out = format!("-token-out={}", other.host.home.path().join("second.token").display());
+    assert_refused(other.host.set_up("init", &[&token_out]), "so it was a member");
+}
+
+#[test]
+fn an_expelled_server_holds_no_call_of_a_client_agent() {
+    let first = Host::new("s1");
+    first.home.write("etc/hold.hcl", r#"performance { rpc_hold_timeout = "1h" }"#);
+    let founder = Founder::new(first, &[]);
+    // It stays with the server that it has known first.
+    let (_host, client) = founder.add("c1", &[]);
+    let (second, s2) = founder.add("s2", &["-server"]);
+    let _third = founder.add("s3", &["-server"]);
+    founder.await_healthy_voters(&s2, 3);
+    founder.await_current(&s2, "c1");
+
+    let address = format!("-http-addr={}", second.http);
+    std::thread::scope(|scope| {
+        let expel = scope.spawn(|| curule(&["cluster", "expel", &address, "-token", &founder.token, "s1"]).unwrap());
+        wait_until("the server is expelled", || {
+            assert_eq!(client.dig("s2.node.consul", "A").ask().answer.len(), 1);
+            expel.is_finished()
+        });
+    });
 }
 
 #[test]
