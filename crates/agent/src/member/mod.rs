@@ -153,7 +153,8 @@ impl Agent {
         self.shared.membership.get().is_some()
     }
 
-    pub(crate) fn is_expelled(&self) -> bool {
+    #[must_use]
+    pub fn is_expelled(&self) -> bool {
         self.shared.membership.get().is_some_and(|own| own.is_expelled())
     }
 

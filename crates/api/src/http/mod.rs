@@ -41,6 +41,7 @@ use cluster::rpc::audit::Protocol;
 use futures_util::future::BoxFuture;
 use http::header::{self, HeaderName, HeaderValue};
 use http::{Method, StatusCode};
+use state::member::Refusal;
 
 pub use self::encode::{Contents, Wire, finish, indented};
 pub use self::facts::{Facts, Load};
@@ -240,15 +241,26 @@ async fn dispatch(api: &Api, route: &Route, req: &mut Request) -> Result<Reply, 
     loop {
         let (failure, token) = match (authorize_and_handle(api, route, req).await, replaceable.take()) {
             (Err(failure), Some(token)) if failure.is_unknown_token => (failure, token),
-            (result, _) => return result,
+            (result, _) => return result.map_err(|failure| explained(api, failure)),
         };
         // Boxed, so that parked queries do not keep room for it.
         match Box::pin(api.agent.await_new_default_token(&token)).await {
             NewToken::InUse if req.is_unread() => req.attempt = Attempt::Second,
             // A program may take 403 as final.
-            NewToken::Late => return Err(Failure::internal("this host still waits for its new default token")),
+            NewToken::Late => {
+                return Err(explained(api, Failure::internal("this host still waits for its new default token")));
+            }
             NewToken::InUse | NewToken::Never => return Err(failure),
         }
+    }
+}
+
+/// To an expelled host, the whole cluster seems to be down.
+fn explained(api: &Api, failure: Failure) -> Failure {
+    if failure.status == StatusCode::INTERNAL_SERVER_ERROR && api.agent.is_expelled() {
+        Failure::internal(Refusal::Expelled.to_string())
+    } else {
+        failure
     }
 }
 

@@ -35,8 +35,8 @@ All invitations are revoked: the images of groups need new ones.
 Take a backup now: hosts do not trust a restore of an earlier one.";
 
 const CLIENT_DISK: &str = "\
-Its own tokens are deleted. Its disk still holds the answers that it has kept, and the tokens that
-its services and checks were registered with. Unless you destroy that disk, replace those tokens.";
+An expelled host's own tokens are deleted. Its disk still holds the answers that it has kept, and the
+tokens that its services and checks were registered with. Unless you destroy that disk, replace those tokens.";
 
 const BY_HAND: &str = "\
 This cluster was set up by hand, so only the node ID is barred. That stops an accidental start.

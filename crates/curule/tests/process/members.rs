@@ -453,7 +453,8 @@ fn an_expelled_leader_gets_nothing_more_and_a_host_that_was_off_catches_up() {
     founder.host.home.logged("failed to fetch the certificate");
     assert_ne!(founder.get(&founder.agent, "/v1/kv/later?stale").code, 200);
     wait_until("it serves no old data", || founder.agent.dig("s2.node.consul", "A").ask().code == SERVFAIL);
-    assert_eq!(founder.get(&founder.agent, "/v1/catalog/nodes?stale").code, 500);
+    let old = founder.get(&founder.agent, "/v1/catalog/nodes?stale");
+    assert!(old.code == 500 && old.text().contains("was expelled"), "{}", old.text());
     founder.await_healthy_voters(&s2, 2);
     assert_eq!(founder.host.gossip_keys(), old_keys);
     assert_ne!(second.gossip_keys(), old_keys);
