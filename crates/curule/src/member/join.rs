@@ -33,7 +33,7 @@ fn join(invocation: &mut Invocation<'_>, ticket: &Ticket) -> Result<(), String> 
     place.require_own_data_dir()?;
 
     let host = super::host(&place.runtime, &place.node_id, None);
-    let former_invitation = place.files().stored()?.map(|stored| stored.grant.invitation);
+    let former = place.files().stored()?.map(|stored| stored.grant);
     let grant = block_on(agent::member::join(&host, ticket, || place.store_node_id()))?.grant;
     require_same_host(ticket, &grant)?;
     super::check(&place.runtime, &place.node_id, &grant)?;
@@ -50,7 +50,10 @@ fn join(invocation: &mut Invocation<'_>, ticket: &Ticket) -> Result<(), String> 
         ));
     }
 
-    if is_used && has_same_settings && former_invitation.is_some_and(|former| former != grant.invitation) {
+    // A running agent that has lost touch, as after a restore, does not find the new root or servers by itself.
+    let is_in_touch = |former: &Grant| former.root == grant.root && former.servers == grant.servers;
+    let has_new_permissions = is_used && former.as_ref().is_some_and(|former| former.invitation != grant.invitation);
+    if has_new_permissions && has_same_settings && former.as_ref().is_some_and(is_in_touch) {
         invocation.io.say(format_args!(
             "{} has the permissions of this invitation now. Its agent needs no restart. If it is off, start it:\n\n    {start}",
             grant.name

@@ -255,8 +255,15 @@ fn no_lookup_fails_while_a_running_agent_gets_other_permissions() {
     });
     assert_eq!(register(&client, "old"), 403);
 
-    let moved = host.set_up("join", &["-bind=127.0.0.2", &founder.invite(&["-node=c1", "-replace"])]).unwrap();
-    assert!(moved.contains("restart it if it runs") && !moved.contains("needs no restart"), "{moved}");
+    let assert_needs_restart = |flag| {
+        let said = host.set_up("join", &[flag, &founder.invite(&["-node=c1", "-replace"])]).unwrap();
+        assert!(said.contains("restart it if it runs") && !said.contains("needs no restart"), "{said}");
+    };
+    // It misses a new root, and then gets another address.
+    client.signal(Signal::SIGSTOP);
+    founder.order(&["cluster", "rotate", "-wait=1ms"]).unwrap();
+    assert_needs_restart("-bind=127.0.0.1");
+    assert_needs_restart("-bind=127.0.0.2");
 
     assert_refused(founder.host.set_up("join", &[&founder.invite(&["-node=s1", "-replace"])]), "with -server -node=s1");
     assert_refused(host.set_up("join", &[&founder.invite(&["-node=c2"])]), "is for the node \"c2\"");
