@@ -78,6 +78,7 @@ fn init(invocation: &mut Invocation<'_>) -> Result<(), String> {
             super::check(&place.runtime, &place.node_id, &grant)?;
             report += describe_existing(backup.as_ref(), &[&place.files().dir, &draft.0])?;
         }
+        None if place.has_file() && backup.is_none() => return Err(lost_identity(&place)),
         None => report = block_on(write_draft(invocation, &place, &draft, backup))?,
     }
     draft.move_into(&place)?;
@@ -102,6 +103,15 @@ fn init(invocation: &mut Invocation<'_>) -> Result<(), String> {
         ));
     }
     Ok(())
+}
+
+/// The volume may not be mounted. A second cluster would take the place of a server of the first.
+fn lost_identity(place: &Place) -> String {
+    format!(
+        "this host has a cluster.hcl, so it was a member, but {} has no identity. Bring that directory back, or join with \
+         an invitation of -replace. To found a new cluster, remove cluster.hcl",
+        place.runtime.data_dir.display()
+    )
 }
 
 /// A restore may be repeated, but only with the same backup.

@@ -115,6 +115,10 @@ impl Place {
         stored.map_err(|error| failed("write", dir, &error))
     }
 
+    pub(super) fn has_file(&self) -> bool {
+        self.config_dir.join(FILE).exists()
+    }
+
     /// Whether `cluster.hcl` has these settings already.
     pub(super) fn is_written(&self) -> bool {
         fs::read(self.config_dir.join(FILE)).is_ok_and(|old| old == self.text.as_bytes())

@@ -405,7 +405,7 @@ fn repeating_a_command_changes_nothing_and_another_cluster_is_refused() {
     assert_refused(host.set_up("init", &["-token-out=unused"]), "has joined the cluster");
 
     let elsewhere = format!("-data-dir={}", host.home.path().join("elsewhere").display());
-    assert_refused(host.set_up("init", &[&elsewhere, "-token-out=unused"]), "is that of the member in");
+    assert_refused(host.set_up("init", &[&elsewhere]), "is that of the member in");
     assert_refused(founder.host.set_up("join", &[&elsewhere, &other.invite(&[])]), "is that of the member in");
     assert_eq!([founder.host.identity(), host.identity()], before);
 
