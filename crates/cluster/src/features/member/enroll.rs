@@ -59,7 +59,8 @@ pub(crate) async fn enroll(server: &LocalServer, request: Enroll, certificate: B
     let server_secret = server.state().authority().ok_or(Error::NoLeader)?.server_secret();
     let request = Enroll { certificate, server_secret, ..request };
 
-    server.route_for(Caller::Task).run_with(Some(server), &request, &anonymous()).await
+    // The host can ask another server, so one that was expelled gives the call back at once.
+    server.route_for(Caller::Peer).run_with(Some(server), &request, &anonymous()).await
 }
 
 impl Endpoint for Enroll {
