@@ -21,6 +21,7 @@ pub struct Question {
     kind: u16,
     payload: Option<u16>,
     tcp: bool,
+    patience: Duration,
 }
 
 /// The response to a question.
@@ -48,7 +49,7 @@ pub struct Reply {
 
 impl Question {
     pub(crate) fn new(to: SocketAddr, name: &str, kind: &str) -> Self {
-        Self { to, name: name.into(), kind: code_of(kind), payload: None, tcp: false }
+        Self { to, name: name.into(), kind: code_of(kind), payload: None, tcp: false, patience: TIMEOUT }
     }
 
     /// Sends an OPT record with this payload size.
@@ -60,6 +61,12 @@ impl Question {
     /// Uses TCP.
     pub fn tcp(mut self) -> Self {
         self.tcp = true;
+        self
+    }
+
+    /// Waits this long for the reply.
+    pub fn patience(mut self, patience: Duration) -> Self {
+        self.patience = patience;
         self
     }
 
@@ -93,7 +100,7 @@ impl Question {
 
     fn over_udp(&self) -> std::io::Result<Vec<u8>> {
         let socket = UdpSocket::bind(if self.to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })?;
-        socket.set_read_timeout(Some(TIMEOUT))?;
+        socket.set_read_timeout(Some(self.patience))?;
         // Like a resolver, ignore replies from any other address.
         socket.connect(self.to)?;
         socket.send(&self.bytes())?;
@@ -105,7 +112,7 @@ impl Question {
 
     fn over_tcp(&self) -> std::io::Result<Vec<u8>> {
         let mut stream = TcpStream::connect(self.to)?;
-        stream.set_read_timeout(Some(TIMEOUT))?;
+        stream.set_read_timeout(Some(self.patience))?;
         let bytes = self.bytes();
         let length = u16::try_from(bytes.len()).expect("questions are short");
         stream.write_all(&length.to_be_bytes())?;

@@ -272,12 +272,26 @@ fn frozen_servers_and_servers_without_a_leader_are_down_too() {
 }
 
 #[test]
-fn dns_fails_before_the_resolver_gives_up_if_no_server_answers() {
+fn dns_waits_out_a_short_pause_of_the_servers_and_fails_early_in_a_long_one() {
     let servers = lone_server(SLOW_TO_JUDGE);
     let (_home, asker) = client("asker", SLOW_TO_JUDGE, &servers);
     wait_until("the asker has joined", || asker.get("/v1/catalog/nodes").send().text().contains("s1"));
 
+    let ask_patiently = |name| asker.dig(name, "A").patience(Duration::from_secs(120)).ask();
+
     servers[0].1.signal(Signal::SIGSTOP);
+    std::thread::scope(|scope| {
+        let reply = scope.spawn(|| ask_patiently("asker.node.consul"));
+        std::thread::sleep(Duration::from_secs(7));
+        servers[0].1.signal(Signal::SIGCONT);
+        assert_eq!(reply.join().unwrap().answer.len(), 1);
+    });
+
+    servers[0].1.signal(Signal::SIGSTOP);
+    let stopped = Instant::now();
+    while stopped.elapsed() < Duration::from_secs(32) {
+        assert_eq!(ask_patiently("early.service.consul").code, SERVFAIL);
+    }
     for name in ["consul.service.consul", "s1.node.consul", "any.query.consul"] {
         assert_eq!(asker.dig(name, "A").ask().code, SERVFAIL, "{name}");
     }

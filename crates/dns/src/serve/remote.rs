@@ -89,7 +89,7 @@ impl<'a> Remote<'a> {
         self.answer_in_time(reply).await
     }
 
-    /// If no server answers, the resolver must hear that before it gives up. It then asks its next name server.
+    /// In a lasting outage, the resolver gets an error before it gives up. It then asks its next name server.
     async fn answer_in_time(&mut self, reply: &mut Vec<u8>) -> Handled {
         let cluster = self.cluster;
         tokio::select! {

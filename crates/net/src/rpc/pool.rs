@@ -247,6 +247,12 @@ impl Pool {
         self.shared.address(address).sessions.lock().iter().map(|link| link.pulse.silence()).min()
     }
 
+    /// When the last byte came from this address, on an open session. A frozen process takes connections, but sends nothing.
+    #[must_use]
+    pub fn heard_at(&self, address: SocketAddr) -> Option<Instant> {
+        self.shared.address(address).sessions.lock().iter().filter_map(|link| link.pulse.heard_at()).max()
+    }
+
     /// Whether a write waits on a session with this address, from which no byte has come for this long.
     #[must_use]
     pub fn has_write_in_silence(&self, address: SocketAddr, silence: Duration) -> bool {

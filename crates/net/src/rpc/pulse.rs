@@ -14,7 +14,7 @@ const NOT_STUCK: u64 = u64::MAX;
 
 pub(super) struct Pulse {
     born: Instant,
-    /// Milliseconds from `born` to when data last arrived.
+    /// Milliseconds from `born` to when data last arrived; zero if none has.
     heard_ms: AtomicU64,
     /// Milliseconds from `born` to when a write had to wait.
     stuck_ms: AtomicU64,
@@ -30,7 +30,7 @@ impl Pulse {
     }
 
     pub(super) fn heard(&self) {
-        self.heard_ms.store(self.now_ms(), Ordering::Relaxed);
+        self.heard_ms.store(self.now_ms().max(1), Ordering::Relaxed);
     }
 
     /// Records a write, and whether the connection took any of it.
@@ -40,6 +40,11 @@ impl Pulse {
         } else if self.stuck_ms.load(Ordering::Relaxed) == NOT_STUCK {
             self.stuck_ms.store(self.now_ms(), Ordering::Relaxed);
         }
+    }
+
+    pub(super) fn heard_at(&self) -> Option<Instant> {
+        let heard_ms = self.heard_ms.load(Ordering::Relaxed);
+        (heard_ms > 0).then(|| self.born + Duration::from_millis(heard_ms))
     }
 
     /// How long no data has arrived.
