@@ -143,9 +143,17 @@ pub(crate) struct Tokens {
     changed: Notify,
 }
 
+/// The token that stands in for one of the configuration.
+pub(crate) struct Successor {
+    pub configured: Secret,
+    pub current: Secret,
+}
+
 #[derive(Default)]
 struct TokenSets {
     configured: OwnTokens,
+    /// Configured tokens that a managed cluster has replaced.
+    successors: Vec<Successor>,
     /// Set over the API.
     given: OwnTokens,
     /// Counts the tokens that were set over the API.
@@ -156,7 +164,14 @@ struct TokenSets {
 
 impl TokenSets {
     fn recompute(&mut self) {
-        self.valid = self.given.clone().or(self.configured.clone());
+        let mut configured = self.configured.clone();
+        for token in [&mut configured.default, &mut configured.agent] {
+            if let Some(successor) = self.successors.iter().find(|successor| successor.configured == *token) {
+                token.clone_from(&successor.current);
+            }
+        }
+
+        self.valid = self.given.clone().or(configured);
     }
 
     /// The names of configured tokens that are not used, because others were set over the API.
@@ -290,6 +305,17 @@ impl Agent {
             self.share_own_tokens();
             self.compare_soon();
         }
+    }
+
+    /// Adopts the tokens that a managed cluster has granted. This needs no reload, which a bad file would prevent.
+    pub(crate) fn use_successors(&self, successors: Vec<Successor>) {
+        let mut now = self.shared.tokens.now.write();
+        now.successors = successors;
+        now.recompute();
+        drop(now);
+
+        self.share_own_tokens();
+        self.compare_soon();
     }
 
     /// Returns when the default token is no longer this one.

@@ -211,10 +211,7 @@ impl Running {
         }
         if let Some((membership, _)) = identities.member.clone() {
             let agent = role.agent().clone();
-            let orders = orders.reloads.clone();
-            tokio::spawn(
-                async move { membership.keep_current(&agent, || order(&orders, ControlCommand::Reload)).await },
-            );
+            tokio::spawn(async move { membership.keep_current(&agent).await });
         }
 
         let file_watcher = files.watch(&runtime, &orders.reloads);
@@ -445,7 +442,7 @@ fn load_again(arguments: &[String], identities: &Identities) -> Result<Loaded, S
     let flags = Flags::parse(arguments).map_err(|error| error.to_string())?;
     let granted = identities.enrollment.as_ref().map(|enrollment| enrollment.config());
     let checks_name = granted.iter().flat_map(|config| &config.tls).any(|tls| tls.verify_server_hostname);
-    let of_member = identities.member.as_ref().map(|(own, at_start)| member::sources(at_start, &own.stored().grant));
+    let of_member = identities.member.as_ref().map(|(_, at_start)| member::sources(at_start));
     let base = granted.map(|granted| vec![crate::enrollment::source(granted)]).or(of_member);
     let loaded = config::load_here_over(base.unwrap_or_default(), flags);
     let mut loaded = definitions::checked(loaded.map_err(|error| error.to_string())?)?;

@@ -69,7 +69,9 @@ pub struct Membership {
     key: PrivateKey,
     tls: Members,
     stored: ArcSwap<Stored>,
-    /// The default token before its last change. The agent uses it until it has reloaded.
+    /// The tokens at the agent's start, which its configuration has.
+    first_tokens: [Secret; 2],
+    /// The default token before its last change. Running requests still have it.
     former_default: ArcSwapOption<Secret>,
     /// When a request last made the agent ask for a new default token.
     token_wanted_at: Mutex<Option<Instant>>,
@@ -89,12 +91,14 @@ impl Membership {
         tls.identity.set(&stored.grant.chain, key.pem().expose()).map_err(|error| error.to_string())?;
         trust(&tls, stored.grant.clone(), None);
 
+        let first_tokens = tokens(&stored.grant);
         let stored = ArcSwap::from_pointee(stored);
         Ok(Membership {
             host,
             key,
             tls,
             stored,
+            first_tokens,
             former_default: ArcSwapOption::empty(),
             token_wanted_at: Mutex::default(),
             hinted: 0.into(),
@@ -193,6 +197,10 @@ impl Agent {
         membership.hinted.store(generation, Ordering::Relaxed);
         membership.woken.notify_one();
     }
+}
+
+fn tokens(grant: &Grant) -> [Secret; 2] {
+    [grant.agent_token.clone(), grant.default_token.clone()]
 }
 
 /// A server also judges by its state, as that is at each handshake.

@@ -23,9 +23,10 @@ use server::wall_clock;
 use state::member::{Grant, Refusal, is_due, key_id};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{HINT, Membership, SERVER_PORT, Stored, ask, join, trust};
+use super::{HINT, Membership, SERVER_PORT, Stored, ask, join, tokens, trust};
 use crate::Agent;
 use crate::pool::resolve_servers;
+use crate::tokens::Successor;
 
 const LOG: &str = "agent.cluster";
 const TICK: Duration = Duration::from_secs(1);
@@ -42,18 +43,18 @@ const HINT_INTERVAL: Duration = Duration::from_secs(3);
 const STORE_WAIT: Duration = Duration::from_secs(5);
 
 impl Membership {
-    /// Runs until the agent stops. `reload` is called when the agent's tokens have changed.
-    pub async fn keep_current<F: Future>(&self, agent: &Agent, reload: impl Fn() -> F) {
+    /// Runs until the agent stops.
+    pub async fn keep_current(&self, agent: &Agent) {
         agent.set_gossip_keys(&self.stored().grant.gossip).await;
 
         tokio::select! {
-            () = self.keep_renewed(agent, reload) => {}
+            () = self.keep_renewed(agent) => {}
             () = self.follow_state(agent) => {}
             () = agent.stopped() => {}
         }
     }
 
-    async fn keep_renewed<F: Future>(&self, agent: &Agent, reload: impl Fn() -> F) {
+    async fn keep_renewed(&self, agent: &Agent) {
         let mut confirmed = None;
         let mut attempts = 0;
 
@@ -78,11 +79,9 @@ impl Membership {
             self.note(renewed.as_ref().err());
 
             let after = self.stored();
-            let tokens = |grant: &Grant| [grant.agent_token.clone(), grant.default_token.clone()];
             if tokens(&after.grant) != tokens(&before.grant) {
                 // It may have joined again, and the leader then has a new record.
                 confirmed = None;
-                reload().await;
                 continue;
             }
 
@@ -181,6 +180,10 @@ impl Membership {
 
         let stored = Arc::new(stored);
         self.replace_stored(Arc::clone(&stored));
+        if tokens(&stored.grant) != tokens(&before.grant) {
+            let pairs = self.first_tokens.clone().into_iter().zip(tokens(&stored.grant));
+            agent.use_successors(pairs.map(|(configured, current)| Successor { configured, current }).collect());
+        }
         if *stored != *before {
             self.store(stored).await;
         }

@@ -140,9 +140,9 @@ async fn join_patiently(host: &Host, ticket: &Ticket) -> Stored {
     }
 }
 
-/// The settings from the cluster, as files that the agent's own files override. Only the tokens follow `current`: a
-/// reload would report each other change.
-pub(crate) fn sources(at_start: &Stored, current: &Grant) -> Vec<Source> {
+/// The settings from the cluster, as files that the agent's own files override. They stay as they were at the
+/// start, because a reload would report each change.
+pub(crate) fn sources(at_start: &Stored) -> Vec<Source> {
     let Stored { grant, seeds } = at_start;
     // Names and clouds may lead to newer servers. An address with a port is one for RPC.
     let seeds = seeds.iter().filter(|seed| !seed.contains(':') || seed.contains("provider="));
@@ -152,7 +152,7 @@ pub(crate) fn sources(at_start: &Stored, current: &Grant) -> Vec<Source> {
         "datacenter": grant.datacenter,
         "server": grant.is_server,
         "retry_join": Vec::from_iter(grant.gossip_addresses().chain(seeds)),
-        "acl": {"tokens": {"agent": current.agent_token.expose(), "default": current.default_token.expose()}},
+        "acl": {"tokens": {"agent": grant.agent_token.expose(), "default": grant.default_token.expose()}},
     }))
 }
 

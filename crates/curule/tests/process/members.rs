@@ -1,7 +1,7 @@
 //! Managed clusters: `cluster init`, `invite`, `join`, `expel` and `rotate`.
 
 use std::fs;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
@@ -206,6 +206,7 @@ fn deleted_tokens_are_replaced() {
     let founder = Founder::new(Host::new("s1"), &[]);
     let (host, client) = founder.add("c1", &["-service=web"]);
     host.home.logged("Gossip Encryption: true");
+    host.home.write("etc/draft.hcl", "a reload would fail");
 
     let tokens = founder.get(&founder.agent, "/v1/acl/tokens").json();
     let own: Vec<_> =
@@ -221,6 +222,32 @@ fn deleted_tokens_are_replaced() {
         answer.code == 200 && own.iter().all(|old| old["AccessorID"] != answer.json()["AccessorID"])
     });
     assert_eq!(register(&client, "web"), 200);
+
+    host.home.write("etc/draft.hcl", r#"node_meta { rack = "b" }"#);
+    client.put("/v1/agent/reload", "").header("X-Consul-Token", &founder.token).status(200);
+    wait_until("a reload keeps both new tokens", || client.get("/v1/catalog/node/c1").send().text().contains("rack"));
+}
+
+#[test]
+fn a_request_gets_500_if_the_new_default_token_is_late() {
+    const CONNECTIONS: usize = 20;
+    let first = Host::new("s1");
+    let limits = format!(r#"limits {{ rpc_max_conns_per_client = {CONNECTIONS}, rpc_handshake_timeout = "1h" }}"#);
+    first.home.write("etc/limits.hcl", &limits);
+    let founder = Founder::new(first, &[]);
+    let (_host, client) = founder.add("c1", &[]);
+    let look_up = || client.get("/v1/health/service/consul").send();
+    assert_eq!(look_up().code, 200);
+
+    // Lookups have their connection, but a renewal needs a new one.
+    let rpc = founder.get(&founder.agent, "/v1/status/leader").json();
+    let idle = [(); CONNECTIONS].map(|()| TcpStream::connect(rpc.as_str().unwrap()).unwrap());
+    founder.delete_default_token("c1");
+    let late = look_up();
+    assert!(late.code == 500 && late.text().contains("new default token"), "{} {}", late.code, late.text());
+
+    drop(idle);
+    wait_until("it has the new token", || look_up().code == 200);
 }
 
 #[test]
@@ -299,6 +326,7 @@ fn a_blocking_query_outlives_two_deletions_of_the_default_token() {
         for _ in 0..2 {
             std::thread::sleep(Duration::from_secs(1));
             founder.delete_default_token("c1");
+            wait_until("it has the successor", || client.get("/v1/acl/token/self").send().code == 200);
         }
         assert_eq!(query.join().unwrap(), 200);
     });
