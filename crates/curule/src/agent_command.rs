@@ -108,6 +108,16 @@ impl Prepared {
         telemetry.declare(runtime.server);
         Ok(Prepared { arguments, runtime, warnings, node_id, identities, started, files, logbook, telemetry })
     }
+
+    async fn banner(&self) -> String {
+        // Compat: there is no banner before JSON logs.
+        if self.runtime.logging.json {
+            return String::new();
+        }
+
+        let of_member = member::preview(&self.runtime, &self.arguments).await;
+        banner::text(of_member.as_ref().unwrap_or(&self.runtime), &self.node_id)
+    }
 }
 
 #[expect(clippy::disallowed_macros, reason = "prints before the agent runs")]
@@ -122,12 +132,8 @@ async fn serve(flags: Flags, arguments: Vec<String>, inherited: Inherited) -> u8
         }
     };
     tokio::spawn(Arc::clone(&prepared.telemetry).run());
-    // Compat: there is no banner before JSON logs.
-    let has_banner = !prepared.runtime.logging.json;
     let logbook = Arc::clone(&prepared.logbook);
-    let of_member = Box::pin(member::preview(&prepared.runtime, &prepared.arguments)).await;
-    let shown = of_member.as_ref().unwrap_or(&prepared.runtime);
-    logbook.release(if has_banner { banner::text(shown, &prepared.node_id) } else { String::new() });
+    logbook.release(Box::pin(prepared.banner()).await);
     for warning in &prepared.warnings {
         tracing::warn!(target: "agent", "{warning}");
     }
