@@ -45,7 +45,9 @@ impl Agent {
     /// do not answer.
     pub async fn change(&self, change: Change, may: &Arc<dyn Authorizer>) -> Result<(), Error> {
         cluster::rpc::audit::report(|| crate::audit::object_of(&change, &self.settings().node_name));
-        if matches!(change, Change::RegisterService { .. } | Change::RegisterCheck { .. }) && self.is_expelled() {
+        let offers_service =
+            matches!(change, Change::RegisterService { .. } | Change::RegisterCheck { .. } | Change::Heartbeat { .. });
+        if offers_service && self.is_expelled() {
             return Err(state::Error::from(Refusal::Expelled).into());
         }
 

@@ -117,8 +117,6 @@ pub struct Process {
     pub doubles: Vec<String>,
     /// Why this member of a managed cluster cannot fetch its certificate and keys; empty if it can.
     pub renewal_fault: String,
-    /// The leader has told this member that it was expelled.
-    pub is_expelled: bool,
     /// A client agent answers discovery reads from its memory.
     pub answers_offline: bool,
     pub check_runs: CheckRuns,

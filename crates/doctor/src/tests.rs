@@ -308,10 +308,6 @@ fn renewals_and_the_invitations_of_groups_are_watched() {
     check("renewal_overdue", |facts| leader(facts).members.overdue = 1);
     check("invitation_ending", |facts| leader(facts).members.ending_groups.extend([("web".to_owned(), 1)]));
     check("renewal_failed@c1", |facts| facts.client.as_mut().unwrap().process.renewal_fault = "no route".into());
-    check("expelled@c1", |facts| {
-        facts.servers.clear();
-        facts.client.as_mut().unwrap().process.is_expelled = true;
-    });
 }
 
 #[test]

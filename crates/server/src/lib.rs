@@ -236,11 +236,12 @@ pub(crate) struct Shared {
     journal_changes: changing::Sender<()>,
     /// Whether the state is complete enough to serve reads.
     has_caught_up: AtomicBool,
-    /// Decides `leads`, `has_caught_up`, `is_out` and `position`. Readers do not take the lock.
+    /// Decides `leads`, `has_caught_up`, `is_out`, `is_withheld` and `position`. Readers do not take the lock.
     standing: Mutex<standing::Standing>,
     continuity: continuity::Continuity,
     /// The replica's thread is blocked, and other servers go on without it.
     is_out: AtomicBool,
+    is_withheld: AtomicBool,
     /// Rises when a turn begins, and when it ends.
     turn_edges: AtomicU64,
     /// Cancelled when the replica has stopped for good.
@@ -495,6 +496,7 @@ impl Server {
             standing: Mutex::default(),
             continuity: continuity::Continuity::default(),
             is_out: AtomicBool::new(false),
+            is_withheld: AtomicBool::new(false),
             turn_edges: AtomicU64::new(0),
             has_failed: CancellationToken::new(),
             state_bytes: AtomicU64::new(0),
@@ -573,6 +575,11 @@ impl Server {
     /// Stops or resumes all reads, even `stale` ones.
     pub fn withhold_state(&self, is_withheld: bool) {
         self.shared.stand(|standing| standing.is_withheld = is_withheld);
+    }
+
+    #[must_use]
+    pub fn withholds_state(&self) -> bool {
+        self.shared.is_withheld.load(Ordering::Acquire)
     }
 
     /// Whether this server may answer `default` reads at this moment without asking its peers.

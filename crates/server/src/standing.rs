@@ -73,6 +73,7 @@ impl Shared {
         let (view, is_readable) = standing.decide();
         let was_readable = self.has_caught_up.swap(is_readable, Ordering::AcqRel);
         self.is_out.store(standing.is_out(), Ordering::Release);
+        self.is_withheld.store(standing.is_withheld, Ordering::Release);
         self.leads.store(view.leads, Ordering::Release);
         if !Arc::ptr_eq(&view, &standing.shown) {
             standing.shown = Arc::clone(&view);

@@ -56,6 +56,11 @@ impl Agent {
     /// Examines this datacenter. With `agent:read` but without `operator:read`, the report has only what this agent
     /// sees by itself. The recovery token has that permission, and works while no server does.
     pub async fn doctor(&self, token: &Secret) -> Result<Report, Error> {
+        // No server would resolve the token, and each failed request tells as much.
+        if self.is_expelled() {
+            return Ok(self.expulsion());
+        }
+
         let may = self.resolve_promptly(token).await?;
         if !may.allows(Need::read(Resource::Agent(&self.settings().node_name))) {
             may.require(Need::read(Resource::Operator)).map_err(state::Error::from)?;
@@ -88,7 +93,16 @@ impl Agent {
         ))
     }
 
+    /// To an expelled host, the whole cluster seems to be down. The remedies for that would be wrong.
+    fn expulsion(&self) -> Report {
+        doctor::expelled(&self.settings().datacenter, &self.settings().node_name)
+    }
+
     async fn examine(&self, depth: Depth, may: &Arc<dyn Authorizer>) -> Report {
+        if self.is_expelled() {
+            return self.expulsion();
+        }
+
         let members = self.lan_view().unwrap_or_default();
         let (own, mut servers) = tokio::join!(self.own_facts(depth, &**may), self.call_servers(&members, depth, may));
         let settings = self.settings();

@@ -83,7 +83,6 @@ impl Agent {
             late_probes: self.late_probes().await.unwrap_or(0),
             doubles: self.doubles().await,
             renewal_fault: self.shared.membership.get().and_then(|own| own.lasting_fault()).unwrap_or_default(),
-            is_expelled: self.is_expelled(),
         }
     }
 

@@ -131,7 +131,7 @@ impl Membership {
         let is_expelled = matches!(answer, Enrolled::Refused(Refusal::Expelled));
         self.is_expelled.store(is_expelled, Ordering::Relaxed);
         if let Some(server) = agent.cluster().server() {
-            server.set_expelled(is_expelled);
+            server.withhold_state(is_expelled);
         }
 
         let stored = match (answer, &self.host.invitation) {

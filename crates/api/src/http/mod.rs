@@ -250,14 +250,14 @@ async fn dispatch(api: &Api, route: &Route, req: &mut Request) -> Result<Reply, 
             NewToken::Late => {
                 return Err(explained(api, Failure::internal("this host still waits for its new default token")));
             }
-            NewToken::InUse | NewToken::Never => return Err(failure),
+            NewToken::InUse | NewToken::Never => return Err(explained(api, failure)),
         }
     }
 }
 
-/// To an expelled host, the whole cluster seems to be down.
+/// To an expelled host, the whole cluster seems to be down, and its own tokens are unknown.
 fn explained(api: &Api, failure: Failure) -> Failure {
-    if failure.status == StatusCode::INTERNAL_SERVER_ERROR && api.agent.is_expelled() {
+    if (failure.status == StatusCode::INTERNAL_SERVER_ERROR || failure.is_unknown_token) && api.agent.is_expelled() {
         Failure::internal(Refusal::Expelled.to_string())
     } else {
         failure

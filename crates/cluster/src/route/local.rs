@@ -47,7 +47,6 @@ pub(super) struct Parts {
     writes: TaskTracker,
     /// Whether this server has left the cluster and is about to stop.
     has_left: AtomicBool,
-    is_expelled: AtomicBool,
     pub times_all_calls: AtomicBool,
     request_limiter: RequestLimiter,
     pub federation: Federation,
@@ -79,7 +78,6 @@ impl LocalServer {
             fence: parking_lot::Mutex::default(),
             writes: TaskTracker::new(),
             has_left: AtomicBool::new(false),
-            is_expelled: AtomicBool::new(false),
             times_all_calls: AtomicBool::new(false),
             request_limiter: RequestLimiter::default(),
             federation: Federation::new(federation, client.clone()),
@@ -115,12 +113,6 @@ impl LocalServer {
         self.parts.has_left.store(true, Ordering::Relaxed);
     }
 
-    /// An expelled server serves no reads, and gives the calls of other agents back at once.
-    pub fn set_expelled(&self, is_expelled: bool) {
-        self.parts.is_expelled.store(is_expelled, Ordering::Relaxed);
-        self.withhold_state(is_expelled);
-    }
-
     /// Keep the result until the call is answered. With the error, its agent sends it to another server.
     pub(crate) fn accept_write(&self) -> Result<TaskTrackerToken, Error> {
         let running = self.parts.writes.token();
@@ -149,7 +141,8 @@ impl LocalServer {
             Some(Some(leader)) => self.address_of(&leader).parse().map_or(Leader::Unknown, Leader::Other),
             Some(None) => self.parts.hearsay.leader().map_or(Leader::Unknown, Leader::Other),
         };
-        let has_left = self.parts.has_left.load(Ordering::Relaxed) || self.parts.is_expelled.load(Ordering::Relaxed);
+        // An expelled server gives the calls of other agents back at once, too.
+        let has_left = self.parts.has_left.load(Ordering::Relaxed) || self.withholds_state();
         View::Server { leads, leader, has_left }
     }
 

@@ -623,6 +623,9 @@ fn an_image_joins_with_the_invitation_of_its_group_and_again_after_it_was_forgot
     founder.order(&["cluster", "expel", "-group=web"]).unwrap();
     assert_refused(Host::new("web-2").set_up("join", &[&invitation]), "revoked");
     wait_until("it takes no registration", || register(&agent, "web") == 500);
+    agent.put("/v1/agent/check/pass/service:web", "").status(500).contains("was expelled");
+    let report = founder.get(&agent, "/v1/operator/doctor");
+    assert!(report.code == 200 && report.json()["Findings"][0]["Code"] == "expelled", "{}", report.text());
 
     founder.order(&["cluster", "expel", "-group=web"]).unwrap();
     assert_eq!(founder.host.home.log().matches("expelled: nodes=").count(), 1, "repeating it changes nothing");

@@ -65,7 +65,6 @@ fn check_process(node: &str, process: &Process, report: &mut Report) {
         late_probes,
         doubles,
         renewal_fault,
-        is_expelled: _,
         answers_offline,
         check_runs,
     } = process;

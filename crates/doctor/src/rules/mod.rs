@@ -16,18 +16,18 @@ use crate::facts::{AgentFacts, Answer, Contact, Facts, Server, ServerFacts};
 use crate::kinds::{EXPELLED, Kind};
 use crate::{Finding, Report, Status, Unchecked};
 
+/// The report of a host that knows that it was expelled.
+#[must_use]
+pub fn expelled(datacenter: &str, node: &str) -> Report {
+    let mut report = Report { datacenter: datacenter.to_owned(), node: node.to_owned(), ..Report::default() };
+    report.add(&EXPELLED, node, "the leader refuses its key");
+    Report { status: EXPELLED.severity, ..report }
+}
+
 /// Applies all rules.
 #[must_use]
 pub fn examine(facts: &Facts) -> Report {
     let mut report = Report { datacenter: facts.datacenter.clone(), node: facts.node.clone(), ..Report::default() };
-
-    // To an expelled host, the whole cluster seems to be down. The remedies for that would be wrong.
-    let own_server = facts.servers.iter().filter(|server| server.name == facts.node).filter_map(Server::agent_facts);
-    if facts.client.iter().chain(own_server).any(|own| own.process.is_expelled) {
-        report.add(&EXPELLED, &facts.node, "the leader refuses its key");
-        return Report { status: EXPELLED.severity, ..report };
-    }
-
     let facts = &identities::resolve(facts, &mut report);
 
     servers::check_quorum(facts, &mut report);
