@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::io::{self, Write as _};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
@@ -74,6 +75,13 @@ fn init(invocation: &mut Invocation<'_>) -> Result<(), String> {
     let mut report = String::new();
     let clients = backup.as_ref().map(client_addresses).unwrap_or_default();
     match place.files().stored()?.or(draft.files().stored()?) {
+        Some(Stored { grant, .. }) if !grant.is_server => {
+            return Err(format!(
+                "this host has joined the cluster as the client agent {:?}. To found a new cluster here, remove \
+                 cluster.hcl and empty the data directory",
+                grant.name
+            ));
+        }
         Some(Stored { grant, .. }) => {
             super::check(&place.runtime, &place.node_id, &grant)?;
             report += describe_existing(backup.as_ref(), &[&place.files().dir, &draft.0])?;
@@ -193,7 +201,7 @@ async fn write_draft(
         cli::file::replace(&draft.0.join(RESTORED), source.as_bytes(), 0o600)?;
     }
     if let Some(path) = token_file {
-        cli::file::replace(&path, token.as_bytes(), 0o600)?;
+        write_token(&path, &token).map_err(|error| failed("write", &path, &error))?;
         report += &format!("The management token is in {}. It is the one secret to keep.\n", path.display());
     }
     server::import::found(&draft.0, &state, &place.node_id, &address).map_err(|error| error.to_string())?;
@@ -202,6 +210,17 @@ async fn write_draft(
     let grant = Grant::new(&state, authority, member, &certificate);
     draft.files().write_stored(&Stored { grant, seeds: Vec::new() })?;
     Ok(report)
+}
+
+/// In place, so that an interruption leaves no second file with a secret. The next run writes it again.
+fn write_token(path: &Path, token: &str) -> io::Result<()> {
+    if path.exists() {
+        fs::remove_file(path)?;
+    }
+
+    let mut file = platform::files::with_mode(0o600).write(true).create_new(true).open(path)?;
+    file.write_all(token.as_bytes())?;
+    platform::files::sync_all(&file)
 }
 
 /// Only the token of an interrupted run is replaced.

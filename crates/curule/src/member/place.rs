@@ -5,6 +5,7 @@
 #![expect(clippy::disallowed_methods, reason = "runs in the command line")]
 
 use std::fmt::Write as _;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -56,6 +57,8 @@ pub(super) struct Place {
 impl Place {
     pub(super) fn new(invocation: &Invocation<'_>, part: &Part<'_>) -> Result<Self, String> {
         let parsed = &invocation.parsed;
+        require_address(parsed.text("bind"))?;
+
         let config_dir = absolute(parsed.text("config-dir"))?;
         let path = config_dir.join(FILE).display().to_string();
         let mut files = existing_files(&config_dir)?;
@@ -152,6 +155,14 @@ impl Place {
         cli::file::replace(path, self.text.as_bytes(), 0o644)?;
         platform::files::set_mode(path, 0o644).map_err(|error| failed("chmod", path, &error))
     }
+}
+
+/// The agent would call such an address empty, as Consul does.
+fn require_address(bind: &str) -> Result<(), String> {
+    if bind.is_empty() || bind.contains("{{") || bind.trim().trim_matches(['[', ']']).parse::<IpAddr>().is_ok() {
+        return Ok(());
+    }
+    Err(format!("-bind needs an IP address of this host, without a port, and {bind:?} is none"))
 }
 
 /// A member's `cluster.hcl` may get another data directory only if its key has moved there.

@@ -430,7 +430,8 @@ fn repeating_a_command_changes_nothing_and_another_cluster_is_refused() {
     founder.host.set_up("init", &[]).unwrap();
     host.set_up("join", &[&invitation]).unwrap();
     assert_refused(host.set_up("join", &[&other.invite(&[])]), "belongs to another cluster");
-    assert_refused(host.set_up("init", &["-token-out=unused"]), "has joined the cluster");
+    assert_refused(host.set_up("init", &["-token-out=unused"]), "has joined the cluster as the client agent");
+    assert_refused(host.set_up("join", &["-bind=nonsense", &invitation]), "-bind needs an IP address");
 
     let elsewhere = format!("-data-dir={}", host.home.path().join("elsewhere").display());
     assert_refused(host.set_up("init", &[&elsewhere]), "is that of the member in");
