@@ -36,7 +36,7 @@ pub(crate) const DOCTOR: MethodSpec = MethodSpec::read("Operator.Doctor", Level:
     .never_relayed();
 
 /// A client agent's gossip tag with the codes of its findings, separated by commas.
-pub(crate) const FINDINGS_TAG: &str = "curule_findings";
+const FINDINGS_TAG: &str = "curule_findings";
 /// How long a server may take to resolve the caller's token, before the next one is asked.
 const TOKEN_WAIT: Duration = Duration::from_secs(2);
 const TOKEN_ATTEMPTS: usize = 3;

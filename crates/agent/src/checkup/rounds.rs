@@ -13,7 +13,7 @@ use doctor::{Finding, kinds};
 use metrics::gauge;
 use tokio::time::{Instant, sleep};
 
-use super::Depth;
+use super::{Depth, FINDINGS_TAG};
 use crate::Agent;
 
 const SERVER_INTERVAL: Duration = Duration::from_secs(10);
@@ -89,7 +89,7 @@ impl Agent {
                 tracing::warn!(target: "agent.doctor", code, node, cause, remedy, "{summary}");
             }
             if !is_server {
-                self.gossip_findings(tag).await;
+                self.set_own_tag(FINDINGS_TAG, tag).await;
             }
             pause = match (has_unconfirmed, is_server) {
                 (true, _) => SOON,

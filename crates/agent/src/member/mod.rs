@@ -33,6 +33,8 @@ use crate::Agent;
 /// The leader gossips the generation of the keys while running members lack it, or the node ID of a running host that it
 /// does not list. This only makes them ask sooner.
 pub(crate) const HINT: &str = "curule:keys";
+/// A member has this gossip tag while it cannot store its grant.
+pub const UNSAVED_TAG: &str = "curule_unsaved";
 /// For servers that are named without a port.
 const SERVER_PORT: u16 = 8300;
 /// Once the servers have called the default token unknown, requests wait this long for a new one.

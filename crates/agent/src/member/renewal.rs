@@ -23,7 +23,7 @@ use server::wall_clock;
 use state::member::{Grant, Refusal, is_due, key_id};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{HINT, Membership, SERVER_PORT, Stored, ask, join, tokens, trust};
+use super::{HINT, Membership, SERVER_PORT, Stored, UNSAVED_TAG, ask, join, tokens, trust};
 use crate::Agent;
 use crate::pool::resolve_servers;
 use crate::tokens::Successor;
@@ -67,7 +67,7 @@ impl Membership {
             if !has_news && !is_in_trouble && !is_due(before.grant.dates, now()) {
                 attempts = 0;
                 if self.unsaved.lock().is_some() {
-                    self.store(before).await;
+                    self.store(agent, before).await;
                 }
                 let _ = timeout(TICK, self.woken.notified()).await;
                 continue;
@@ -185,12 +185,12 @@ impl Membership {
             agent.use_successors(pairs.map(|(configured, current)| Successor { configured, current }).collect());
         }
         if *stored != *before {
-            self.store(stored).await;
+            self.store(agent, stored).await;
         }
         Ok(())
     }
 
-    async fn store(&self, stored: Arc<Stored>) {
+    async fn store(&self, agent: &Agent, stored: Arc<Stored>) {
         let files = self.host.files.clone();
         let key = self.key.pem().clone();
         let write = move || {
@@ -204,9 +204,10 @@ impl Membership {
         // A write that takes longer goes on, and is not repeated.
         let failure = timeout(STORE_WAIT, DATA_DIRECTORY.run(write)).await.ok().and_then(Result::err);
         let is_first = std::mem::replace(&mut *self.unsaved.lock(), failure.clone()).is_none();
-        if let Some(error) = failure.filter(|_| is_first) {
+        if let Some(error) = failure.as_ref().filter(|_| is_first) {
             tracing::error!(target: LOG, error, "failed to store the certificate and the keys, will retry");
         }
+        agent.set_own_tag(UNSAVED_TAG, failure.map(|_| "1".to_owned()).unwrap_or_default()).await;
     }
 
     fn note(&self, error: Option<&String>) {

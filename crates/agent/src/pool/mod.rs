@@ -35,7 +35,6 @@ pub(crate) use self::member::DirectPacket;
 use self::member::Pool;
 use self::tags::{adjusted, identity_of, set_identity, set_side};
 use crate::Agent;
-use crate::checkup::FINDINGS_TAG;
 use crate::migration::appearance;
 
 /// Maximum number of queued member and user events.
@@ -300,17 +299,17 @@ impl Agent {
         }
     }
 
-    /// Sets a client agent's tag with its findings, unless it has this value. An empty one removes the tag.
-    pub(crate) async fn gossip_findings(&self, codes: String) {
+    /// Sets a tag of this agent, unless it has this value. An empty one removes the tag.
+    pub(crate) async fn set_own_tag(&self, tag: &'static str, value: String) {
         let Some(pools) = self.shared.pools.get() else { return };
         let (members, name) = (pools.lan.view(), &self.settings().node_name);
-        if members.iter().any(|own| own.name == *name && own.tag(FINDINGS_TAG) != codes) {
-            let edit = |tags: &mut Tags| {
-                tags.remove(FINDINGS_TAG);
-                tags.extend((!codes.is_empty()).then(|| (FINDINGS_TAG.to_owned(), codes)));
+        if members.iter().any(|own| own.name == *name && own.tag(tag) != value) {
+            let edit = move |tags: &mut Tags| {
+                tags.remove(tag);
+                tags.extend((!value.is_empty()).then(|| (tag.to_owned(), value)));
             };
             if let Err(error) = pools.lan.edit_tags(edit).await {
-                tracing::warn!(target: "agent.doctor", error, "failed to change the gossip tags");
+                tracing::warn!(target: "agent", error, tag, "failed to change the gossip tags");
             }
         }
     }

@@ -1,7 +1,8 @@
 //! `/v1/operator/cluster`. Consul has no such routes.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
+use agent::member::UNSAVED_TAG;
 use cluster::features::member::{ClusterStatus, Expel, Invite, Revoke, Rotate};
 use serde::de::DeserializeOwned;
 
@@ -57,9 +58,14 @@ async fn status(api: &Api, caller: &Caller) -> Result<Reply, Failure> {
     let mut status = caller.cluster(api).run(&ClusterStatus {}, &caller.may).await?;
 
     if let Some(gossiped) = api.agent.members(false).filter(|_| caller.elsewhere.is_none()) {
-        let alive: BTreeSet<_> = gossiped.iter().filter(|it| it.is_alive()).map(|it| it.name.to_lowercase()).collect();
-        for member in status.members.iter_mut().filter(|member| !alive.contains(&member.node.to_lowercase())) {
-            member.unconfirmed = std::mem::take(&mut member.running);
+        let alive = gossiped.iter().filter(|it| it.is_alive());
+        let alive: BTreeMap<_, _> = alive.map(|it| (it.name.to_lowercase(), it)).collect();
+
+        for member in &mut status.members {
+            match alive.get(&member.node.to_lowercase()) {
+                Some(gossiped) => member.unsaved = gossiped.tags.contains_key(UNSAVED_TAG),
+                None => member.unconfirmed = std::mem::take(&mut member.running),
+            }
         }
     }
     Ok(Reply::json(&status))

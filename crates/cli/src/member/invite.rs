@@ -91,6 +91,9 @@ fn invite(invocation: &mut Invocation<'_>) -> Exit {
 
     // Only the invitation goes to standard output, for pipes.
     invocation.io.say(invitation);
+    if terms.replace && !terms.node.is_empty() && lacks_member(invocation, &terms.node) {
+        invocation.io.complain(format_args!("\nNo member is called {:?}, so the host replaces none.", terms.node));
+    }
     invocation.io.complain(format_args!(
         "\nThe invitation {} ends at {}. On the new host, run this and paste it:\n\n    {} cluster join -bind=ADDRESS -",
         status.id,
@@ -100,17 +103,25 @@ fn invite(invocation: &mut Invocation<'_>) -> Exit {
     Ok(0)
 }
 
+/// A token that may not read nodes sees no member at all.
+fn lacks_member(invocation: &mut Invocation<'_>, name: &str) -> bool {
+    let members = fetch(invocation).map(|status| status.members).unwrap_or_default();
+    let mut names = members.iter().flat_map(|member| [&member.node, &member.id]);
+    !members.is_empty() && !names.any(|own| own.eq_ignore_ascii_case(name))
+}
+
 fn list(invocation: &mut Invocation<'_>) -> Exit {
     let row = |InvitationStatus { id, terms, used, expires }| {
         let uses = if terms.uses == 0 { "any".to_owned() } else { terms.uses.to_string() };
         let role = if terms.server { "server" } else { "client" };
         let node = if terms.node.is_empty() { format!("{}*", terms.node_prefix) } else { terms.node };
         let used = format!("{used} of {uses}");
-        [id, role.to_owned(), node, terms.group, terms.services.join(","), used, seconds(Some(expires))]
+        let ends = seconds(Some(expires));
+        [id, role.to_owned(), node, terms.group, terms.services.join(","), used, ends, terms.policies.join(",")]
     };
     let rows = fetch(invocation)?.invitations.into_iter().map(row);
 
-    invocation.io.say(table(["ID", "Role", "Node", "Group", "Services", "Used", "Ends"], rows));
+    invocation.io.say(table(["ID", "Role", "Node", "Group", "Services", "Used", "Ends", "Policies"], rows));
     Ok(0)
 }
 

@@ -1,5 +1,6 @@
 //! `cluster status` and `cluster rotate`.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use go::flags::{Flag, Kind};
@@ -51,7 +52,8 @@ fn status(invocation: &mut Invocation<'_>) -> Exit {
         return Ok(0);
     }
 
-    let rows = status.members.iter().chain(&status.expelled).map(row);
+    let names: BTreeSet<_> = status.members.iter().map(|member| member.node.to_lowercase()).collect();
+    let rows = status.members.iter().chain(&status.expelled).map(|member| row(member, &names));
     invocation.io.say(table(["Node", "ID", "Role", "Group", "Status", "Keys", "Certificate ends"], rows));
     invocation.io.say(match status {
         Status { managed: false, .. } => {
@@ -63,10 +65,16 @@ fn status(invocation: &mut Invocation<'_>) -> Exit {
     Ok(0)
 }
 
-fn row(member: &MemberStatus) -> [String; 7] {
+/// `names` has those of the current members.
+fn row(member: &MemberStatus, names: &BTreeSet<String>) -> [String; 7] {
     let role = if member.server { "server" } else { "client" };
-    let keys = if member.current { "current" } else { "behind" };
+    let keys = match member {
+        MemberStatus { current: false, .. } => "behind",
+        MemberStatus { unsaved: true, .. } => "unsaved",
+        _ => "current",
+    };
     let (status, keys) = match member {
+        MemberStatus { expelled_at: Some(_), node, .. } if names.contains(&node.to_lowercase()) => ("replaced", ""),
         MemberStatus { expelled_at: Some(_), .. } => ("expelled", ""),
         MemberStatus { unconfirmed: true, .. } => ("unknown", keys),
         MemberStatus { running: true, .. } => ("running", keys),

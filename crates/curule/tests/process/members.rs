@@ -196,9 +196,12 @@ fn a_grant_that_cannot_be_stored_is_reported_and_stored_later() {
     wait_until("doctor reports it", || {
         founder.get(&founder.agent, "/v1/operator/doctor").text().contains("renewal_failed")
     });
+    let is_shown = || founder.order(&["cluster", "status"]).unwrap().contains("unsaved");
+    wait_until("status shows it", is_shown);
 
     fs::remove_file(&dir).unwrap();
     wait_until("the key and the grant are stored", || dir.exists() && files_in(&dir).len() == 2);
+    wait_until("status shows that", || !is_shown());
 }
 
 #[test]
@@ -372,6 +375,8 @@ fn join_names_a_policy_that_was_deleted_since_the_invitation() {
     let invitation = founder.invite(&["-policy=kept", "-policy=gone"]);
     founder.agent.delete(gone).header("X-Consul-Token", &founder.token).status(200);
 
+    assert!(founder.order(&["cluster", "invite", "-list"]).unwrap().contains("kept,gone"));
+
     let said = Host::new("c1").set_up("join", &[&invitation]).unwrap();
     assert!(said.contains(r#"The policy "gone" was deleted"#) && !said.contains("kept"), "{said}");
     founder.host.home.logged("the invitation names a deleted policy");
@@ -501,6 +506,24 @@ fn an_expelled_leader_gets_nothing_more_and_a_host_that_was_off_catches_up() {
     let client = sleeper.start();
     founder.await_current(&s2, "c1");
     assert_eq!(founder.get(&client, "/v1/status/peers").json(), peers);
+}
+
+#[test]
+fn a_host_that_has_lost_its_data_replaces_its_old_key() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    Host::new("c1").set_up("join", &[&founder.invite(&[])]).unwrap();
+
+    let address = format!("-http-addr={}", founder.host.http);
+    let is_warned = |node| {
+        let words = ["cluster", "invite", &address, "-token", &founder.token, "-replace", "-node", node];
+        let output = Command::new(env!("CARGO_BIN_EXE_curule")).args(words).output().unwrap();
+        String::from_utf8_lossy(&output.stderr).contains("No member is called")
+    };
+    assert_eq!(["C1", "c2"].map(is_warned), [false, true]);
+
+    Host::new("c1").set_up("join", &[&founder.invite(&["-node=c1", "-replace"])]).unwrap();
+    let status = founder.order(&["cluster", "status"]).unwrap();
+    assert!(status.contains("replaced") && !status.contains("expelled"), "{status}");
 }
 
 #[test]

@@ -36,6 +36,8 @@ pub struct MemberStatus {
     pub unconfirmed: bool,
     /// Whether it has confirmed the current keys.
     pub current: bool,
+    /// It cannot store its keys, so it would start with older ones. The asked agent sets it, from gossip.
+    pub unsaved: bool,
     pub certificate_expires: Option<GoTime>,
     /// It runs, and three quarters of its certificate's lifetime have passed.
     pub renewal_overdue: bool,
@@ -95,6 +97,7 @@ impl State {
             running,
             unconfirmed: false,
             current: authority.is_some_and(|authority| authority.generation == member.generation),
+            unsaved: false,
             certificate_expires: authority.map(|_| GoTime::from_unix(member.expires, 0)),
             renewal_overdue: running && authority.is_some_and(|it| now > member.expires - it.certificate_ttl / 4),
             expelled_at: member.expelled_at.map(|at| GoTime::from_unix(at, 0)),
