@@ -324,7 +324,7 @@ impl Owner {
         if version == before && self.sync.is_cut_off() {
             items.clear();
         }
-        Waiter { ticket, items, version }
+        Waiter { ticket, items, version, awaits_repeats: version != before }
     }
 
     /// The files that must be written to make a draft durable.

@@ -319,6 +319,23 @@ fn answers_wait_for_slow_servers_but_not_for_absent_ones() {
 }
 
 #[test]
+fn the_same_registration_again_hardly_waits_and_holds_no_heartbeat() {
+    let mut rig = Rig::new();
+    rig.ask(with_ttl("web"));
+    rig.ask(beat("web-ttl", Status::Passing, ""));
+
+    rig.server_fault = Some(None);
+    assert_eq!(rig.ask(with_ttl("web")), "waits");
+    let registration = rig.tickets;
+    assert_eq!(rig.ask(beat("web-ttl", Status::Passing, "")), "ok");
+
+    assert_eq!(rig.owner.deadline(), Some(rig.now.uptime + Duration::from_millis(50)));
+    rig.pass(50);
+    assert_eq!(rig.answer(registration), "ok");
+    assert_eq!(rig.ask(beat("web-ttl", Status::Critical, "")), "waits");
+}
+
+#[test]
 fn a_check_that_is_registered_again_goes_on_and_an_old_run_does_not_count() {
     let mut rig = Rig::new();
     let tcp = |port: u16| {

@@ -170,6 +170,22 @@ impl Marks {
         mark
     }
 
+    /// Marks a record that a client has registered. If nothing has changed, the write only makes sure that the catalog
+    /// still has it.
+    fn mark_registered(&mut self, item: Item, id: &str, is_repeated: bool) -> &mut Mark {
+        let since = self.all.get(&item).and_then(|mark| mark.since);
+        let mark = self.mark_changed(item, id);
+        if is_repeated {
+            mark.since = since;
+        }
+        mark
+    }
+
+    /// Whether this record is written without having changed.
+    pub(super) fn is_repeated(&self, item: &Item) -> bool {
+        self.all.get(item).is_some_and(|mark| mark.since.is_none() && mark.stage != Stage::Blocked)
+    }
+
     pub(super) fn note_node(&mut self) {
         self.mark_changed(Item::Node, "");
     }
@@ -184,12 +200,13 @@ impl Marks {
         let is_same = |old: &LocalService| {
             old.written == new.written && old.service.proxy == new.service.proxy && old.token == new.token
         };
-        if !is_registered && old.is_some_and(is_same) {
+        let is_unchanged = old.is_some_and(is_same);
+        if !is_registered && is_unchanged {
             return;
         }
         // The catalog may still have what was removed here, and its tags must not come back.
         let was_removed = before.removed.contains_key(&item);
-        let mark = self.mark_changed(item.clone(), id);
+        let mark = self.mark_registered(item.clone(), id, is_unchanged);
         mark.has_new_tags |= was_removed || old.is_some_and(|old| old.has_other_tags_than(&new.written));
         mark.replaces_other |= was_removed || old.is_some_and(|old| old.written.service != new.written.service);
         mark.is_requested |= before.startup.is_none() && after.startup.is_none();
@@ -232,7 +249,8 @@ impl Marks {
             }
         }
         let is_unmarked = !self.all.contains_key(&item);
-        let mark = self.mark_changed(item, id);
+        let is_unchanged = old.filter(is_defined).is_some_and(|old| old.check.same_content(&new.check));
+        let mark = self.mark_registered(item, id, is_unchanged);
         mark.homes.extend(old.filter(|_| is_unmarked).map(|old| Folded::from(&*old.check.service_id)));
         mark.is_new |= old.is_none_or(|old| old.check.service_id != new.check.service_id);
         false

@@ -163,6 +163,11 @@ impl Sync {
         self.phase != Phase::Running || is_down || self.marks.is_settled(local, item, version)
     }
 
+    /// Whether this record is about to be written, although it has not changed.
+    pub(crate) fn is_repeating(&self, item: &Item) -> bool {
+        self.phase == Phase::Running && !self.is_cut_off && self.marks.is_repeated(item)
+    }
+
     pub(crate) fn is_cut_off(&self) -> bool {
         self.is_cut_off
     }
