@@ -480,6 +480,8 @@ fn an_expelled_leader_gets_nothing_more_and_a_host_that_was_off_catches_up() {
     assert_refused(founder.order(&["cluster", "expel", "s1"]), "no majority");
     let (sleeper, asleep) = founder.add("c1", &[]);
     asleep.crash();
+    // A later leader that has never met it would give it a minute to appear.
+    wait_until("it is known to be off", || founder.member(&founder.agent, "c1").unwrap()["Running"] == false);
 
     let (second, s2) = founder.add("s2", &["-server"]);
     let _third = founder.add("s3", &["-server"]);
@@ -524,6 +526,40 @@ fn a_host_that_has_lost_its_data_replaces_its_old_key() {
     Host::new("c1").set_up("join", &[&founder.invite(&["-node=c1", "-replace"])]).unwrap();
     let status = founder.order(&["cluster", "status"]).unwrap();
     assert!(status.contains("replaced") && !status.contains("expelled"), "{status}");
+}
+
+#[test]
+fn a_successor_takes_over_at_once_and_the_replaced_host_serves_nothing() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let (old_host, old) = founder.add("c1", &["-service=web"]);
+    assert_eq!(old.dig("consul.service.consul", "A").ask().answer.len(), 1);
+    await_saved(&old_host.home, 1);
+
+    old.crash();
+    let invitation = founder.invite(&["-node=c1", "-replace", "-service=web"]);
+    let new_host = Host::new("c1");
+    wait_until("gossip has noticed", || new_host.set_up("join", &[&invitation]).is_ok());
+    let new = new_host.start();
+    founder.await_current(&founder.agent, "c1");
+    assert_eq!(register(&new, "web"), 200);
+    assert!(!founder.host.home.log().contains("Conflicting address"), "gossip has refused it at first");
+
+    let old = old_host.start();
+    wait_until("it serves no old data", || old.dig("consul.service.consul", "A").ask().code == SERVFAIL);
+    let gossip = format!("127.0.0.1:{}", old_host.gossip_port);
+    wait_until("it has stopped gossiping", || TcpStream::connect(&gossip).is_err());
+    wait_until("the service is found", || new.dig("web.service.consul", "A").ask().answer.len() == 1);
+}
+
+#[test]
+fn an_invitation_works_right_after_a_rotation() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let post = |path| founder.agent.post(path, "{}").header("X-Consul-Token", &founder.token).status(200).json();
+
+    for host in ["c1", "c2", "c3", "c4", "c5"].map(Host::new) {
+        post("/v1/operator/cluster/rotate");
+        host.set_up("join", &[post("/v1/operator/cluster/invite")["Invitation"].as_str().unwrap()]).unwrap();
+    }
 }
 
 #[test]

@@ -1,10 +1,13 @@
 //! The operator's requests: status, invitations and rotation.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use acl::{Authorizer, Need, Resource, Secret};
 use serde::{Deserialize, Serialize};
+use state::State;
 use state::member::{Invitation, InvitationStatus, MemberCommand, Status, Terms, Ticket, key_digest};
+use tokio::time::{Instant, sleep};
 use wire::rpc::Empty;
 
 use super::{change, method, new_keys, now};
@@ -14,6 +17,8 @@ use crate::{Error, LocalServer, MethodSpec, RateClass};
 
 /// An invitation names at most this many servers, to stay short.
 const ADDRESSES_MAX: usize = 5;
+const RENEWAL_WAIT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct ClusterStatus {}
@@ -55,6 +60,8 @@ impl Endpoint for Invite {
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Invited, Error> {
         MemberCommand::authorize(&**may)?;
+        await_current_server(server).await;
+
         let state = server.state();
         let authority = state.require_authority()?;
 
@@ -78,6 +85,19 @@ impl Endpoint for Invite {
         let status = invitation.status();
         change(server, MemberCommand::Invite(Box::new(invitation))).await?;
         Ok(Invited { invitation: Secret::new(ticket.encode()), status })
+    }
+}
+
+/// Just after a rotation, no server has a certificate of the root that an invitation would pin.
+async fn await_current_server(server: &LocalServer) {
+    let deadline = Instant::now() + RENEWAL_WAIT;
+    let is_behind = |state: &State| {
+        let generation = state.authority().map(|authority| authority.generation);
+        generation.is_some() && !state.members().any(|it| it.is_server && Some(it.generation) == generation)
+    };
+
+    while is_behind(&server.state()) && Instant::now() < deadline {
+        sleep(POLL_INTERVAL).await;
     }
 }
 
