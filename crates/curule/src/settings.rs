@@ -322,6 +322,11 @@ pub(crate) fn gossip(runtime: &Runtime, node_id: &str, gateways: Option<Arc<Gate
     let rejoin_after_leave = runtime.rejoin_after_leave;
     let coordinates = !runtime.disable_coordinates;
     let lan = memberlist::Config::lan(&runtime.node_name, addresses.serf_lan_advertise);
+    let mut lan = pace(lan, &runtime.gossip_lan, runtime.serf_lan_allowed_cidrs.as_deref());
+    if runtime.is_managed() {
+        lan.dead_node_reclaim_time = MEMBER_RECLAIM;
+    }
+
     let lan = agent::PoolSettings {
         kind: PoolKind::Lan,
         name: runtime.node_name.clone(),
@@ -329,7 +334,7 @@ pub(crate) fn gossip(runtime: &Runtime, node_id: &str, gateways: Option<Arc<Gate
         reconnect_timeout: reconnect_timeout(&runtime.gossip_lan),
         rejoin_after_leave,
         coordinates,
-        memberlist: pace(lan, &runtime.gossip_lan, runtime.serf_lan_allowed_cidrs.as_deref()),
+        memberlist: lan,
         join: joining(&runtime.joining.lan),
         gateways: None,
     };
@@ -424,6 +429,8 @@ fn reconnect_timeout(written: &Gossip) -> Option<Duration> {
 
 /// How long until a failed member may rejoin with another address, as in Consul.
 const DEAD_NODE_RECLAIM: Duration = Duration::from_secs(30);
+/// In a managed cluster the leader gives a name to one host only, so that host need not wait. Zero would mean never.
+const MEMBER_RECLAIM: Duration = Duration::from_nanos(1);
 
 fn joining(written: &Join) -> agent::JoinSettings {
     agent::JoinSettings {

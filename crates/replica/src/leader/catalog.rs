@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use state::Command;
-use state::catalog::{DeregisterRequest, NodeService, RegisterRequest, SERF_HEALTH, Weights};
+use state::catalog::{DeregisterRequest, Node, NodeService, RegisterRequest, SERF_HEALTH, Weights};
 use state::coordinate::{Coord, Coordinate};
 use state::health::HealthCheck;
 
@@ -64,6 +64,7 @@ impl Catalog {
                 // Compat: a failed member is not added to the catalog if it is not there yet.
                 Status::Failed if look.state.node_by_name(&member.name).is_none() => Vec::new(),
                 Status::Failed => register(look, member, "critical", FAILED),
+                Status::Left if other_holder(look, &member.name, &member.id).is_some() => Vec::new(),
                 Status::Left => look.state.departure(&look.settings.datacenter, &member.name),
             };
             commands.extend(changes.into_iter().map(|command| (command, member.name.clone())));
@@ -190,9 +191,7 @@ fn register(look: &TaskContext<'_>, member: &Member, status: &str, output: &str)
 /// A reinstalled machine has its old name but a new id. The catalog reserves a name while `serfHealth` is passing, so
 /// the old record must be marked as failed before it can be replaced.
 fn release_name(look: &TaskContext<'_>, name: &str, id: &str) -> Option<Command> {
-    let known = look.state.node_by_name(name)?;
-    let is_other = !id.is_empty() && !known.id.is_empty() && !known.id.eq_ignore_ascii_case(id);
-    is_other.then(|| {
+    other_holder(look, name, id).map(|known| {
         Command::Register(RegisterRequest {
             datacenter: look.settings.datacenter.clone(),
             node: known.node.clone(),
@@ -202,6 +201,12 @@ fn release_name(look: &TaskContext<'_>, name: &str, id: &str) -> Option<Command>
             ..RegisterRequest::default()
         })
     })
+}
+
+/// The node with this name, if it belongs to another installation.
+fn other_holder<'a>(look: &TaskContext<'a>, name: &str, id: &str) -> Option<&'a Arc<Node>> {
+    let known = look.state.node_by_name(name)?;
+    (!id.is_empty() && !known.id.is_empty() && !known.id.eq_ignore_ascii_case(id)).then_some(known)
 }
 
 /// The service that every server has.
@@ -277,6 +282,17 @@ mod tests {
         scene.members[2].status = Status::Left;
         reconcile(&mut catalog, &mut scene);
         assert!(scene.state.node_by_name("c").is_none());
+    }
+
+    #[test]
+    fn a_member_that_has_left_does_not_take_the_node_of_its_successor_along() {
+        let (mut catalog, mut scene) = (Catalog::default(), Scene::with_node("a"));
+        scene.members = vec![server("a"), client("c")];
+        reconcile(&mut catalog, &mut scene);
+
+        scene.members[1].id = id("x");
+        scene.members[1].status = Status::Left;
+        assert_eq!(reconcile(&mut catalog, &mut scene), 0);
     }
 
     #[test]
