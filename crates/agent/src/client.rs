@@ -163,7 +163,8 @@ impl Agent {
                 answers.handle(answers::Input::Cluster(id.to_string()));
             }
             servers.expect_side(choice.allegiance.side);
-            servers.follow(known);
+            // Calls would be repeated at servers that refuse this host.
+            servers.follow(if self.is_expelled() { Vec::new() } else { known });
             self.note_servers_up(&mut up, names);
             tokio::select! {
                 () = tokio::time::sleep(POLL_INTERVAL) => {}

@@ -50,6 +50,8 @@ pub enum Input {
     RefreshRate(Option<(Duration, u32)>),
     /// The ID of the cluster that the agent uses.
     Cluster(String),
+    /// That cluster has expelled the agent.
+    Expelled,
     /// The known servers or their health have changed.
     Servers {
         servers: usize,

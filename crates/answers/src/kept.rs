@@ -155,12 +155,14 @@ impl Answers {
         match self.cluster.replace(id) {
             known if known == self.cluster => {}
             None => self.mark_unsaved(Urgency::Soon),
-            Some(_) => {
-                self.remove_entries(|_| true);
-                self.observe(Sightings::clear);
-                self.woken.extend(self.readers.keys().map(|id| (*id, Event::OtherCluster)));
-            }
+            Some(_) => self.forget_cluster(),
         }
+    }
+
+    pub(crate) fn forget_cluster(&mut self) {
+        self.remove_entries(|_| true);
+        self.observe(Sightings::clear);
+        self.woken.extend(self.readers.keys().map(|id| (*id, Event::OtherCluster)));
     }
 
     pub(crate) fn remove_entries(&mut self, is_void: impl Fn(&Entry) -> bool) {

@@ -118,6 +118,7 @@ impl Answers {
             Input::UnknownToken(token) => self.forget_token(token),
             Input::RefreshRate(rate) => self.cache.rate = rate,
             Input::Cluster(id) => self.follow_cluster(id),
+            Input::Expelled => self.forget_cluster(),
             Input::Servers { servers, members } => self.note_servers(servers, members),
             Input::Probed { heard, outrun } => self.take_probe(heard, outrun),
             Input::Gossip(peers, nodes) => self.observe(|sightings| sightings.note_gossip(peers, nodes)),

@@ -572,9 +572,9 @@ impl Server {
         self.shared.has_caught_up.load(Ordering::Acquire)
     }
 
-    /// Stops or resumes all reads, even `stale` ones.
-    pub fn withhold_state(&self, is_withheld: bool) {
-        self.shared.stand(|standing| standing.is_withheld = is_withheld);
+    /// Stops all reads for good, even `stale` ones.
+    pub fn withhold_state(&self) {
+        self.shared.stand(|standing| standing.is_withheld = true);
     }
 
     #[must_use]

@@ -116,7 +116,7 @@ impl Membership {
         self.stored.load_full()
     }
 
-    /// Whether the leader's last answer has said so.
+    /// Whether the leader has said so.
     pub(crate) fn is_expelled(&self) -> bool {
         self.is_expelled.load(Ordering::Relaxed)
     }

@@ -58,7 +58,7 @@ impl Membership {
         let mut confirmed = None;
         let mut attempts = 0;
 
-        loop {
+        while !self.is_expelled() {
             let before = self.stored();
             let has_news = confirmed != Some(before.grant.generation) || self.knows_newer(agent, &before.grant);
             let is_in_trouble = self.fault.lock().is_some()
@@ -128,10 +128,8 @@ impl Membership {
         }
 
         let answer = answer?;
-        let is_expelled = matches!(answer, Enrolled::Refused(Refusal::Expelled));
-        self.is_expelled.store(is_expelled, Ordering::Relaxed);
-        if let Some(server) = agent.cluster().server() {
-            server.withhold_state(is_expelled);
+        if matches!(answer, Enrolled::Refused(Refusal::Expelled)) {
+            self.withdraw(agent);
         }
 
         let stored = match (answer, &self.host.invitation) {
@@ -141,6 +139,21 @@ impl Membership {
             (Enrolled::Admissible(_), _) => return Err("the server has sent no certificate".to_owned()),
         };
         self.adopt(agent, before, stored).await
+    }
+
+    /// An expelled host serves nothing more. It also stops gossiping, because a successor may need its name. It sends no
+    /// leave, which others would apply to that successor.
+    fn withdraw(&self, agent: &Agent) {
+        self.is_expelled.store(true, Ordering::Relaxed);
+        agent.stop_gossip();
+
+        if let Some(server) = agent.cluster().server() {
+            server.withhold_state();
+        }
+        if let Some(answers) = agent.cluster().client_answers() {
+            answers.handle(answers::Input::Expelled);
+            agent.shared.servers_changed.notify_one();
+        }
     }
 
     /// Where the invitation and the configuration lead. The ports in `retry_join` are those of gossip.
@@ -265,9 +278,11 @@ async fn remind(agent: &Agent, server: &LocalServer, generation: u64) {
         let _ = agent.gossip_event(HINT.to_owned(), id.as_bytes().to_vec().into()).await;
     }
 
-    // An expelled host fails in gossip once it lacks the key.
+    // An expelled host fails in gossip. A successor takes its place by itself, and must not be removed with it.
     for member in members.iter().filter(|member| member.status == MemberStatus::Failed) {
-        if state.expelled_members().any(|gone| gone.node_id.eq_ignore_ascii_case(member.tag("id"))) {
+        if state.expelled_members().any(|gone| gone.node_id.eq_ignore_ascii_case(member.tag("id")))
+            && state.members().all(|successor| successor.name != member.name)
+        {
             let (agent, name) = (agent.clone(), member.name.clone());
             tokio::spawn(async move { agent.force_leave(&name, true, false).await });
         }

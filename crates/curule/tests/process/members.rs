@@ -11,6 +11,7 @@ use nix::sys::signal::Signal;
 
 use crate::fixture::{FAST, Fixture};
 use crate::harness::{Home, Process, files_in, wait_until};
+use crate::offline::await_saved;
 
 const SERVFAIL: u8 = 2;
 
@@ -20,6 +21,7 @@ struct Host {
     name: &'static str,
     http: SocketAddr,
     dns: SocketAddr,
+    gossip_port: u16,
 }
 
 /// The first server, and the operator's token.
@@ -50,7 +52,7 @@ impl Host {
 
         home.write("etc/own.hcl", &own);
         let [http, dns] = [http, dns].map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
-        Host { home, name, http, dns }
+        Host { home, name, http, dns, gossip_port: gossip }
     }
 
     fn etc(&self) -> PathBuf {

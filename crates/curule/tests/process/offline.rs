@@ -104,7 +104,7 @@ fn await_known_to(hosts: &[Node]) {
 }
 
 /// An answer is saved when the expiry of its token is known.
-fn await_saved(home: &Home, answers: usize) {
+pub(crate) fn await_saved(home: &Home, answers: usize) {
     let file = || std::fs::read(home.data_dir().join("offline/answers")).unwrap_or_default();
     wait_until("the answers are saved", || String::from_utf8_lossy(&file()).matches("expires").count() >= answers);
 }
