@@ -1,7 +1,10 @@
 //! `catalog explain`: why clients get an instance of a service, or don't. Consul has no such command.
 
+use std::collections::BTreeMap;
+
 use go::flags::{Flag, Kind};
 use serde::{Deserialize, Serialize};
+use state::catalog::SERF_HEALTH;
 
 use crate::client::{CLIENT, Path, Request, SERVER};
 use crate::text::{columns, indented};
@@ -45,6 +48,9 @@ struct Explained {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct Check {
+    node: String,
+    #[serde(rename = "CheckID")]
+    check_id: String,
     name: String,
     status: String,
     output: String,
@@ -92,7 +98,7 @@ fn explain(invocation: &mut Invocation<'_>) -> Exit {
     for tag in invocation.parsed.list("tag") {
         request = request.with("tag", tag);
     }
-    let rows: Vec<Explained> =
+    let mut rows: Vec<Explained> =
         invocation.ask(request, ERROR_PREFIX)?.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
     if is_json {
         let shown = rows.iter().map(|Explained { node, service, returned, reasons, .. }| Instance {
@@ -109,9 +115,34 @@ fn explain(invocation: &mut Invocation<'_>) -> Exit {
         invocation.io.complain("If the servers have refused a registration, the log of that host's agent says so.");
     } else {
         invocation.io.say(table(&rows));
+        let has_old_output = refresh_outputs(invocation, &mut rows);
         rows.iter().flat_map(outputs).for_each(|line| invocation.io.complain(line));
+        if has_old_output {
+            invocation.io.complain("Outputs from other hosts can be minutes old. Run this there for the current ones.");
+        }
     }
     Ok(if rows.iter().any(|row| row.returned) { 0 } else { NONE })
+}
+
+/// The catalog gets a new output only after `check_update_interval`, but this agent has those of its own checks. Returns
+/// whether a failing check is another agent's.
+fn refresh_outputs(invocation: &mut Invocation<'_>, rows: &mut [Explained]) -> bool {
+    let checks = rows.iter_mut().flat_map(|row| row.checks.iter_mut().flatten());
+    let mut failing: Vec<_> =
+        checks.filter(|check| check.status != "passing" && check.check_id != SERF_HEALTH).collect();
+    if failing.is_empty() {
+        return false;
+    }
+
+    let own: BTreeMap<String, Check> = match invocation.parsed.given("datacenter") {
+        Some(_) => BTreeMap::new(),
+        None => invocation.ask_json(Request::get("/v1/agent/checks"), "").unwrap_or_default(),
+    };
+    failing.retain_mut(|check| {
+        let current = own.get(&check.check_id).filter(|own| own.node == check.node && own.status == check.status);
+        current.map(|current| check.output.clone_from(&current.output)).is_none()
+    });
+    failing.iter().any(|check| !check.output.is_empty())
 }
 
 /// What the failing checks of an instance say. It goes to the error output, because scripts may read the table.
@@ -153,7 +184,8 @@ mod tests {
         let expect = "Instance  Node  Returned  Why\nweb-1     n1    yes       all its checks pass\nweb-2     n2    no        \
                       a; b\n";
         assert_eq!((found.code, found.out.as_str()), (0, expect));
-        assert_eq!(found.err, "web-2: \"http\" says \"no\\nway\"\n");
+        let note = "Outputs from other hosts can be minutes old. Run this there for the current ones.";
+        assert_eq!(found.err, format!("web-2: \"http\" says \"no\\nway\"\n{note}\n"));
         let json = agent.run(&["catalog", "explain", "-all", "-tag=v3", "-format=json", "web"]);
         let expect = "[\n    {\n        \"ID\": \"web-1\",\n        \"Node\": \"n1\",\n        \"Returned\": false,\n        \
                       \"Reasons\": [\n            \"it does not have the tag\"\n        ]\n    }\n]\n";
@@ -165,6 +197,7 @@ mod tests {
             agent.lines(),
             [
                 "GET /v1/health/explain/web%2Fx?passing=true&tag=v2",
+                "GET /v1/agent/checks",
                 "GET /v1/health/explain/web?tag=v3",
                 "GET /v1/health/explain/web?passing=true",
             ]

@@ -1,5 +1,6 @@
 //! The health summary and explain routes agree with health queries.
 
+use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use conformance::{Value, json};
@@ -100,4 +101,18 @@ fn changes_have_times() {
     let time = GoTime::parse(time).expect("it is a time").unix_nanos() / 1_000_000_000;
     assert!((before..=now()).contains(&time.unsigned_abs()), "{time}");
     agent.get("/v1/status/changes?of=x").status(400);
+}
+
+#[test]
+fn the_command_shows_the_current_output_of_its_own_agent() {
+    let agent = Home::dev().start();
+    agent.put_json("/v1/agent/service/register", &json!({"Name": "web", "Check": {"TTL": "1h"}})).status(200);
+    for note in ["former", "latest"] {
+        agent.put(format!("/v1/agent/check/warn/service:web?note={note}"), "").status(200);
+    }
+    agent.get("/v1/health/checks/web").status(200).contains("former");
+
+    let words = ["catalog", "explain", &format!("-http-addr={}", agent.http), "web"];
+    let output = Command::new(env!("CARGO_BIN_EXE_curule")).args(words).output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&output.stderr), "web: \"Service 'web' check\" says \"latest\"\n");
 }
