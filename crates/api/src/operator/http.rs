@@ -127,12 +127,13 @@ async fn rpc_methods(api: &Api) -> Result<Reply, Failure> {
 
 async fn raft_configuration(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
-    let own = caller.cluster(api).server().filter(|_| options.read.mode == ReadMode::Stale);
-    let mut servers = match own {
+    let is_stale = options.read.mode == ReadMode::Stale;
+    let mut servers = match caller.cluster(api).server().filter(|_| is_stale) {
         Some(server) => {
             caller.may.require(Need::read(Resource::Operator))?;
             server.raft_configuration()
         }
+        None if is_stale => caller.cluster(api).stale_raft_configuration(&caller.may).await?,
         None => caller.cluster(api).raft_configuration(&caller.may).await?,
     };
     if caller.elsewhere.is_none() {

@@ -23,19 +23,29 @@ pub struct RaftConfiguration {
 
 /// Queries raft's configuration. Only the leader knows how much of the log the other servers have.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
-pub struct RaftRead {}
+#[serde(default, rename_all = "PascalCase")]
+pub struct RaftRead {
+    /// Any server answers, with its own configuration.
+    pub allow_stale: bool,
+}
 
 impl Endpoint for RaftRead {
-    const SPEC: MethodSpec = MethodSpec::read("Operator.RaftGetConfiguration", Level::FIRST).exempt();
+    const SPEC: MethodSpec = MethodSpec::query("Operator.RaftGetConfiguration", Level::FIRST).exempt();
     type Part = LocalServer;
     type Answer = RaftConfiguration;
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<RaftConfiguration, Error> {
         may.require(Need::read(Resource::Operator)).map_err(state::Error::from)?;
-        let mut servers = server.servers().await?;
+        let mut servers = if self.allow_stale && !server.is_leader() {
+            server.raft_configuration()
+        } else {
+            server.servers().await?
+        };
+
+        let state = server.state();
         for server in servers.iter_mut().filter(|server| server.node.is_empty()) {
             // Compat: Consul's placeholder for a server that is not in the gossip pool.
-            server.node = "(unknown)".to_owned();
+            server.node = state.node_by_id(&server.id).map_or("(unknown)", |node| &node.node).to_owned();
         }
         Ok(RaftConfiguration { servers, index: 0 })
     }

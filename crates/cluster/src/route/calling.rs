@@ -122,6 +122,6 @@ impl Route {
     }
 }
 
-fn decode<R: DeserializeOwned>(body: &[u8]) -> Result<R, Error> {
+pub(crate) fn decode<R: DeserializeOwned>(body: &[u8]) -> Result<R, Error> {
     msgpack::from_slice(body).map_err(|error| unfit(&error))
 }

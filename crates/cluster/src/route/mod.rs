@@ -7,7 +7,7 @@
 
 mod arrival;
 pub(crate) mod call;
-mod calling;
+pub(crate) mod calling;
 mod catch_up;
 pub mod endpoint;
 pub(crate) mod federation;

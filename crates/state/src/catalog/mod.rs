@@ -79,6 +79,11 @@ impl State {
         self.catalog.node(name)
     }
 
+    #[must_use]
+    pub fn node_by_id(&self, id: &str) -> Option<&Arc<Node>> {
+        self.catalog.node_by_id(id)
+    }
+
     /// Looks up a service on a node.
     #[must_use]
     pub fn service_on(&self, node: &str, id: &str) -> Option<&Arc<NodeService>> {
