@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, stream};
 use net::rpc::Dialer;
 use server::Server;
+use state::State;
 use state::catalog::SERF_HEALTH;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -59,10 +60,20 @@ impl Agent {
     async fn report_absent(&self, server: &Server, found: &watch::Sender<Absent>) {
         sleep(HEAD_START).await;
         let mut missing = self.missing_members();
+        missing.extend(self.missing_servers(&server.state()));
         missing.retain(|(name, _)| server.state().check_on(name, SERF_HEALTH).is_some());
 
         found.send_replace(absent_among(missing, &server.config().dialer).await);
         sleep(KEPT_FOR).await;
+    }
+
+    /// A managed cluster also knows the addresses of servers that gossip had given up before the restart.
+    fn missing_servers(&self, state: &State) -> Vec<(String, SocketAddr)> {
+        let gossiped = self.lan_view().unwrap_or_default();
+        let servers = state.members().filter(|member| member.is_server);
+        let missing = servers.filter(|server| gossiped.iter().all(|member| member.name != server.name));
+
+        missing.filter_map(|server| Some((server.name.clone(), server.addresses.gossip.parse().ok()?))).collect()
     }
 }
 
