@@ -45,7 +45,7 @@ pub(super) const INIT: Command = Command {
     synopsis: "Makes this host the first server of a secured cluster",
     shape: "[options]",
     about: "Creates the cluster's keys and first tokens in the data directory, and writes cluster.hcl into\nthe \
-            configuration directory. Then start the agent. Repeating the command changes nothing.",
+            configuration directory. Then start the agent. Repeating the command keeps the cluster.",
     flags: &[FLAGS, OWN_FLAGS],
     run: Some(run),
 };
@@ -125,7 +125,7 @@ fn lost_identity(place: &Place) -> String {
 /// A restore may be repeated, but only with the same backup.
 fn describe_existing(backup: Option<&State>, dirs: &[&Path]) -> Result<&'static str, String> {
     let Some(name) = backup.map(name_of) else {
-        return Ok("This host is a server of a cluster already. Its settings stay, and no token was made.\n");
+        return Ok("This host is a server of a cluster already. Its keys and data stay, and no token was made.\n");
     };
 
     if dirs.iter().any(|dir| fs::read_to_string(dir.join(RESTORED)).is_ok_and(|restored| restored == name)) {
