@@ -31,6 +31,7 @@ mod suspicion;
 mod versions;
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -218,6 +219,24 @@ impl Memberlist {
             self.announce_leave(turn, tell);
         }
         tell
+    }
+
+    /// Announces that another member has left, unless its name has moved. A member that still gossips refutes that.
+    pub fn evict<D: Delegate>(
+        &mut self,
+        delegate: &mut D,
+        now: Now,
+        name: &str,
+        address: SocketAddr,
+        outputs: &mut Vec<Output>,
+    ) {
+        let turn = &mut Turn { delegate, now, outputs };
+        self.begin(turn);
+
+        if let Some(known) = self.roster.get(name).filter(|known| known.node.address == address) {
+            let dead = message::Dead { incarnation: known.incarnation, node: name.to_owned(), from: name.to_owned() };
+            self.take_dead(turn, dead, None);
+        }
     }
 
     /// Announces our current metadata.

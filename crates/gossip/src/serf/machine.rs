@@ -4,6 +4,7 @@
 //! ends in [`Output::Left`], whatever happens meanwhile.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -325,6 +326,13 @@ impl Serf {
     ) {
         self.pool.keyring_persisted(now, change, result);
         self.settle(now, Vec::new(), out);
+    }
+
+    /// Declares a member failed without waiting for a suspicion, and frees its name.
+    pub fn evict(&mut self, now: Now, name: &str, address: SocketAddr, out: &mut Vec<Output>) {
+        let mut list_out = Vec::new();
+        self.list.evict(&mut self.pool, now, name, address, &mut list_out);
+        self.settle(now, list_out, out);
     }
 
     /// Changes the tags of this member.
