@@ -21,6 +21,9 @@ pub struct Stored {
     pub grant: Grant,
     /// The addresses of its invitation. Names and clouds still find servers after all of them were replaced.
     pub seeds: Vec<String>,
+    /// The leader has said that this host was expelled.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub expelled: bool,
 }
 
 #[derive(Debug, Clone)]

@@ -49,11 +49,11 @@ pub async fn join(
     // A repeated command changes nothing. The agent keeps its grant current.
     let is_current =
         |old: &Stored| old.grant.generation == grant.generation && old.grant.agent_token == grant.agent_token;
-    if let Some(before) = before.filter(is_current) {
+    if let Some(before) = before.filter(|old| is_current(old) && !old.expelled) {
         return Ok(before);
     }
 
-    let stored = Stored { grant, seeds: ticket.addresses.clone() };
+    let stored = Stored { grant, seeds: ticket.addresses.clone(), expelled: false };
     let files = host.files.clone();
     DATA_DIRECTORY.run(move || files.write_stored(&stored).map(|()| stored)).await
 }

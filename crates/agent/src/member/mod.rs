@@ -4,11 +4,12 @@
 
 mod files;
 mod joining;
+mod leading;
 mod renewal;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use acl::Secret;
@@ -28,6 +29,7 @@ use wire::msgpack;
 
 pub use self::files::{Files, Stored};
 pub use self::joining::join;
+pub use self::leading::{DEFAULT_GOSSIP_PORT, GOSSIP_PORT_KEY, gossip_address};
 use crate::Agent;
 
 /// The leader gossips the generation of the keys while running members lack it, or the node ID of a running host that it
@@ -84,7 +86,6 @@ pub struct Membership {
     fault: Mutex<Option<(String, Instant)>>,
     /// Why the current grant is not on the disk.
     unsaved: Mutex<Option<String>>,
-    is_expelled: AtomicBool,
 }
 
 impl Membership {
@@ -107,7 +108,6 @@ impl Membership {
             woken: Notify::new(),
             fault: Mutex::default(),
             unsaved: Mutex::default(),
-            is_expelled: false.into(),
         })
     }
 
@@ -116,9 +116,8 @@ impl Membership {
         self.stored.load_full()
     }
 
-    /// Whether the leader has said so.
     pub(crate) fn is_expelled(&self) -> bool {
-        self.is_expelled.load(Ordering::Relaxed)
+        self.stored.load().expelled
     }
 
     fn replace_stored(&self, new: Arc<Stored>) {
@@ -260,7 +259,7 @@ mod tests {
             invitation: None,
         };
 
-        Membership::new(host, key, Stored { grant, seeds: Vec::new() }, Members::default()).unwrap()
+        Membership::new(host, key, Stored { grant, ..Stored::default() }, Members::default()).unwrap()
     }
 
     #[tokio::test]

@@ -6,24 +6,24 @@
 //!
 //! Invariants: a generation is confirmed only after its keys are in use. A full disk does not stop a renewal.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ca::Certificate;
+use cluster::Backoff;
 use cluster::features::member::{Enroll, Enrolled};
-use cluster::{Backoff, LocalServer};
 use gossip::serf::consul;
 use gossip::serf::member::MemberStatus;
 use net::blocking::DATA_DIRECTORY;
-use rand::seq::{IteratorRandom as _, SliceRandom as _};
+use rand::seq::SliceRandom as _;
 use server::wall_clock;
 use state::member::{Grant, Refusal, is_due, key_id};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{HINT, Membership, SERVER_PORT, Stored, UNSAVED_TAG, ask, join, tokens, trust};
+use super::leading::tend_pool;
+use super::{Membership, SERVER_PORT, Stored, UNSAVED_TAG, ask, join, tokens, trust};
 use crate::Agent;
 use crate::pool::resolve_servers;
 use crate::tokens::Successor;
@@ -57,6 +57,7 @@ impl Membership {
     async fn keep_renewed(&self, agent: &Agent) {
         let mut confirmed = None;
         let mut attempts = 0;
+        let mut resolved = None;
 
         while !self.is_expelled() {
             let before = self.stored();
@@ -66,6 +67,9 @@ impl Membership {
                 || *agent.shared.sync_lag.borrow() >= SYNC_PATIENCE;
             if !has_news && !is_in_trouble && !is_due(before.grant.dates, now()) {
                 attempts = 0;
+                if resolved.replace(before.grant.default_token.clone()).as_ref() != Some(&before.grant.default_token) {
+                    resolve_default_token(agent);
+                }
                 if self.unsaved.lock().is_some() {
                     self.store(agent, before).await;
                 }
@@ -79,6 +83,9 @@ impl Membership {
             self.note(renewed.as_ref().err());
 
             let after = self.stored();
+            if after.expelled {
+                break;
+            }
             if tokens(&after.grant) != tokens(&before.grant) {
                 // It may have joined again, and the leader then has a new record.
                 confirmed = None;
@@ -92,6 +99,7 @@ impl Membership {
                 let _ = timeout(FUTILE.pause(attempts, rand::random()), self.woken.notified()).await;
             }
         }
+        self.withdraw(agent).await;
     }
 
     fn knows_newer(&self, agent: &Agent, grant: &Grant) -> bool {
@@ -127,13 +135,12 @@ impl Membership {
             answer = ask(&seeded, &self.tls, self.host.source, &request).await.or(answer);
         }
 
-        let answer = answer?;
-        if matches!(answer, Enrolled::Refused(Refusal::Expelled)) {
-            self.withdraw(agent);
-        }
-
-        let stored = match (answer, &self.host.invitation) {
-            (Enrolled::Granted(grant), _) => Stored { grant: *grant, seeds: before.seeds.clone() },
+        let stored = match (answer?, &self.host.invitation) {
+            (Enrolled::Granted(grant), _) => Stored { grant: *grant, seeds: before.seeds.clone(), expelled: false },
+            (Enrolled::Refused(Refusal::Expelled), _) => {
+                self.replace_stored(Arc::new(Stored { expelled: true, ..before.clone() }));
+                return Err(Refusal::Expelled.to_string());
+            }
             (Enrolled::Refused(Refusal::NotAMember), Some(ticket)) => join(&self.host, ticket, || Ok(())).await?,
             (Enrolled::Refused(refusal), _) => return Err(refusal.to_string()),
             (Enrolled::Admissible(_), _) => return Err("the server has sent no certificate".to_owned()),
@@ -141,10 +148,10 @@ impl Membership {
         self.adopt(agent, before, stored).await
     }
 
-    /// An expelled host serves nothing more. It also stops gossiping, because a successor may need its name. It sends no
-    /// leave, which others would apply to that successor.
-    fn withdraw(&self, agent: &Agent) {
-        self.is_expelled.store(true, Ordering::Relaxed);
+    /// An expelled host serves nothing more, even after a restart. It also stops gossiping, because a successor may need
+    /// its name. It sends no leave, which others would apply to that successor.
+    async fn withdraw(&self, agent: &Agent) {
+        tracing::error!(target: LOG, "{}", Refusal::Expelled);
         agent.stop_gossip();
 
         if let Some(server) = agent.cluster().server() {
@@ -154,6 +161,7 @@ impl Membership {
             answers.handle(answers::Input::Expelled);
             agent.shared.servers_changed.notify_one();
         }
+        self.store(agent, self.stored()).await;
     }
 
     /// Where the invitation and the configuration lead. The ports in `retry_join` are those of gossip.
@@ -254,39 +262,19 @@ impl Membership {
                 self.woken.notify_one();
                 next_hint = Instant::now();
             }
-            if let Some(generation) = generation.filter(|_| server.is_leader() && next_hint <= Instant::now()) {
+            if server.is_leader() && next_hint <= Instant::now() {
                 next_hint = Instant::now() + HINT_INTERVAL;
-                remind(agent, server, generation).await;
+                tend_pool(agent, &server.state()).await;
             }
             sleep(SERVER_TICK).await;
         }
     }
 }
 
-async fn remind(agent: &Agent, server: &LocalServer, generation: u64) {
-    let state = server.state();
-    if state.members_behind().next().is_some() {
-        let _ = agent.gossip_event(HINT.to_owned(), generation.to_be_bytes().to_vec().into()).await;
-    }
-
-    // A host that was forgotten may return without having noticed anything.
-    let members = agent.lan_view().unwrap_or_default();
-    let known: BTreeSet<_> = state.members().chain(state.expelled_members()).map(|it| it.node_id.as_str()).collect();
-    let alive = members.iter().filter(|member| member.status == MemberStatus::Alive).map(|member| member.tag("id"));
-    let unlisted = alive.filter(|id| !id.is_empty() && !known.contains(id)).choose(&mut rand::rng());
-    if let Some(id) = unlisted {
-        let _ = agent.gossip_event(HINT.to_owned(), id.as_bytes().to_vec().into()).await;
-    }
-
-    // An expelled host fails in gossip. A successor takes its place by itself, and must not be removed with it.
-    for member in members.iter().filter(|member| member.status == MemberStatus::Failed) {
-        if state.expelled_members().any(|gone| gone.node_id.eq_ignore_ascii_case(member.tag("id")))
-            && state.members().all(|successor| successor.name != member.name)
-        {
-            let (agent, name) = (agent.clone(), member.name.clone());
-            tokio::spawn(async move { agent.force_leave(&name, true, false).await });
-        }
-    }
+/// A token that is not cached grants nothing once the servers fail, and the host's programs may not have used it yet.
+fn resolve_default_token(agent: &Agent) {
+    let agent = agent.clone();
+    tokio::spawn(async move { agent.authorizer(&agent.with_own_tokens(|own| own.default.clone())).await.is_ok() });
 }
 
 /// The other servers that gossip sees, by their addresses for RPC.
@@ -307,9 +295,15 @@ fn known_servers(agent: &Agent, grant: &Grant) -> Vec<SocketAddr> {
     let mut servers = live_servers(agent);
     servers.shuffle(&mut rand::rng());
 
-    let own = agent.cluster().server().map(|server| &server.config().address);
+    let server = agent.cluster().server();
+    let own = server.map(|server| &server.config().address);
     for address in own.into_iter().chain(grant.servers.iter().map(|server| &server.addresses.rpc)) {
         servers.extend(address.parse::<SocketAddr>().ok().filter(|address| !servers.contains(address)));
+    }
+
+    // Without a leader, its own server would hold the call for seconds.
+    if server.is_some_and(|server| server.leader().is_none()) {
+        servers.sort_by_key(|address| Some(&address.to_string()) == own);
     }
     servers
 }

@@ -350,6 +350,13 @@ impl Pool {
         }
     }
 
+    pub(super) async fn evict(&self, member: &Member) {
+        let name = member.name.clone();
+        let address = member.address;
+        let evict = move |serf: &mut Serf, now, out: &mut Vec<Output>| serf.evict(now, &name, address, out);
+        let _ = self.shared.handle.run(evict).await;
+    }
+
     pub(super) async fn leave(&self) {
         let (sender, left) = oneshot::channel();
         let waiting = Arc::clone(&self.shared.waiting);

@@ -190,6 +190,13 @@ impl Agent {
         }
     }
 
+    /// Declares a member of the LAN pool failed.
+    pub(crate) async fn evict(&self, member: &gossip::serf::member::Member) {
+        if let Some(pool) = self.pool(false) {
+            pool.evict(member).await;
+        }
+    }
+
     /// Starts gossip. Returns once the sockets are open; joining continues in the background.
     pub async fn start_gossip(&self, settings: GossipSettings) -> Result<(), String> {
         let (told, events) = mpsc::channel(EVENTS_MAX);

@@ -133,6 +133,11 @@ impl LocalServer {
     }
 
     pub(crate) fn view(&self) -> View<'static> {
+        // An expelled server gives all calls back at once, even if `peers.json` has made it a leader.
+        if self.withholds_state() {
+            return View::Server { leads: false, leader: Leader::Unknown, has_left: true };
+        }
+
         let leads = self.is_leader();
         let leader = match (!leads).then(|| self.leader()) {
             None => Leader::This,
@@ -141,8 +146,7 @@ impl LocalServer {
             Some(Some(leader)) => self.address_of(&leader).parse().map_or(Leader::Unknown, Leader::Other),
             Some(None) => self.parts.hearsay.leader().map_or(Leader::Unknown, Leader::Other),
         };
-        // An expelled server gives the calls of other agents back at once, too.
-        let has_left = self.parts.has_left.load(Ordering::Relaxed) || self.withholds_state();
+        let has_left = self.parts.has_left.load(Ordering::Relaxed);
         View::Server { leads, leader, has_left }
     }
 

@@ -11,18 +11,16 @@ use std::io::{self, Write as _};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use agent::member::{Files, Stored};
+use agent::member::{Files, Stored, gossip_address};
 use cli::{Command, Exit, Invocation};
 use cluster::features::member::{new_gossip_key, new_key, new_token_ids};
 use go::flags::{Flag, Kind};
 use server::wall_clock;
 use state::acl::admit::FreshIds;
-use state::catalog::Node;
 use state::member::{Authority, Founding, Grant, found, key_id, self_signed};
 use state::{Index, Level, Limits, State};
 
 use super::place::{FLAGS, Part, Place, block_on, failed};
-use super::{DEFAULT_GOSSIP_PORT, GOSSIP_PORT_KEY};
 
 /// Shorter certificates would keep the leader busy with renewals.
 const CERTIFICATE_SECONDS_MIN: u64 = 20;
@@ -146,11 +144,6 @@ fn client_addresses(backup: &State) -> Vec<String> {
     addresses.iter().take(ADDRESSES_MAX).map(SocketAddr::to_string).collect()
 }
 
-fn gossip_address(node: &Node) -> Option<SocketAddr> {
-    let stored = node.meta.as_ref().and_then(|meta| meta.get(GOSSIP_PORT_KEY)?.parse().ok());
-    Some(SocketAddr::new(node.address.parse().ok()?, stored.unwrap_or(DEFAULT_GOSSIP_PORT)))
-}
-
 fn read_backup(invocation: &Invocation<'_>, path: &str) -> Result<State, String> {
     let (mut state, index) = server::read_archive(cli::snapshot::open_archive(invocation, path)?, Limits::default())?;
     if state.authority().is_none() {
@@ -208,7 +201,7 @@ async fn write_draft(
     place.files().write_key(&pem)?;
 
     let grant = Grant::new(&state, authority, member, &certificate);
-    draft.files().write_stored(&Stored { grant, seeds: Vec::new() })?;
+    draft.files().write_stored(&Stored { grant, ..Stored::default() })?;
     Ok(report)
 }
 

@@ -48,11 +48,6 @@ offline_discovery {
 }
 "#;
 
-/// The node metadata in which a client agent names its gossip port, so that a backup has it.
-pub(crate) const GOSSIP_PORT_KEY: &str = "consul-gossip-port";
-/// This port is left out, because DNS answers carry node metadata.
-pub(crate) const DEFAULT_GOSSIP_PORT: u16 = 8301;
-
 fn host(runtime: &Runtime, node_id: &str, invitation: Option<Ticket>) -> Host {
     let addresses = Addresses {
         rpc: runtime.addresses.rpc_advertise.to_string(),
@@ -143,7 +138,7 @@ async fn join_patiently(host: &Host, ticket: &Ticket) -> Stored {
 /// The settings from the cluster, as files that the agent's own files override. They stay as they were at the
 /// start, because a reload would report each change.
 pub(crate) fn sources(at_start: &Stored) -> Vec<Source> {
-    let Stored { grant, seeds } = at_start;
+    let Stored { grant, seeds, .. } = at_start;
     // Names and clouds may lead to newer servers. An address with a port is one for RPC.
     let seeds = seeds.iter().filter(|seed| !seed.contains(':') || seed.contains("provider="));
 

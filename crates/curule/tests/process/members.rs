@@ -21,6 +21,7 @@ struct Host {
     name: &'static str,
     http: SocketAddr,
     dns: SocketAddr,
+    rpc_port: u16,
     gossip_port: u16,
 }
 
@@ -52,7 +53,7 @@ impl Host {
 
         home.write("etc/own.hcl", &own);
         let [http, dns] = [http, dns].map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
-        Host { home, name, http, dns, gossip_port: gossip }
+        Host { home, name, http, dns, rpc_port: server, gossip_port: gossip }
     }
 
     fn etc(&self) -> PathBuf {
@@ -79,6 +80,14 @@ impl Host {
 
         wait_until("the agent runs", || runs() > before);
         agent
+    }
+
+    /// Writes a `peers.json` that names only this server.
+    fn prepare_recovery(&self) {
+        let dir = self.home.data_dir();
+        let id = fs::read_to_string(dir.join("node-id")).expect("it has an ID");
+        let peers = json!([{"id": id.trim(), "address": format!("127.0.0.1:{}", self.rpc_port)}]);
+        fs::write(dir.join("raft/peers.json"), peers.to_string()).expect("it has a raft directory");
     }
 
     fn gossip_keys(&self) -> String {
@@ -510,6 +519,48 @@ fn an_expelled_leader_gets_nothing_more_and_a_host_that_was_off_catches_up() {
     let client = sleeper.start();
     founder.await_current(&s2, "c1");
     assert_eq!(founder.get(&client, "/v1/status/peers").json(), peers);
+
+    // A recovery by mistake does not make it a cluster of its own.
+    founder.agent.crash();
+    founder.host.prepare_recovery();
+    let alone = founder.host.start();
+    wait_until("it has elected itself", || {
+        founder
+            .host
+            .home
+            .log()
+            .split_once("found peers.json")
+            .is_some_and(|(_, rest)| rest.contains("leadership acquired"))
+    });
+    alone.put("/v1/kv/lost", "1").header("X-Consul-Token", &founder.token).status(500).contains("was expelled");
+}
+
+#[test]
+fn after_a_lost_majority_a_client_agent_lists_the_peers_and_expel_waits_for_no_lost_server() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let lost = ["s2", "s3"].map(|name| founder.add(name, &["-server"]));
+    let (_host, client) = founder.add("c1", &[]);
+    founder.await_healthy_voters(&founder.agent, 3);
+
+    let _homes = lost.map(|(host, agent)| {
+        agent.crash();
+        host
+    });
+    wait_until("gossip has given both up", || {
+        founder.get(&founder.agent, "/v1/agent/members").text().matches(r#""Status":4"#).count() == 2
+    });
+    let peers = founder.get(&client, "/v1/operator/raft/configuration?stale");
+    assert!(peers.code == 200 && peers.json()["Servers"].as_array().unwrap().len() == 3, "{}", peers.text());
+
+    let Founder { host, mut agent, token } = founder;
+    agent.signal(Signal::SIGTERM);
+    agent.wait();
+    host.prepare_recovery();
+    let founder = Founder { agent: host.start(), host, token };
+    wait_until("it takes writes", || founder.order(&["kv", "put", "a", "1"]).is_ok());
+
+    let said = founder.order(&["cluster", "expel", "-wait=45s", "s2"]).unwrap();
+    assert!(said.contains("gossip key is replaced") && said.contains("are off: s3"), "{said}");
 }
 
 #[test]
@@ -551,6 +602,34 @@ fn a_successor_takes_over_at_once_and_the_replaced_host_serves_nothing() {
     let gossip = format!("127.0.0.1:{}", old_host.gossip_port);
     wait_until("it has stopped gossiping", || TcpStream::connect(&gossip).is_err());
     wait_until("the service is found", || new.dig("web.service.consul", "A").ask().answer.len() == 1);
+}
+
+#[test]
+fn gossip_admits_the_successor_of_a_host_that_it_would_never_give_up() {
+    let with_slow_gossip = |name| {
+        let host = Host::new(name);
+        host.home.write("etc/slow.hcl", "gossip_lan { suspicion_mult = 10000 }");
+        host
+    };
+    let founder = Founder::new(with_slow_gossip("s1"), &[]);
+    let old_host = with_slow_gossip("c1");
+    old_host.set_up("join", &[&founder.invite(&[])]).unwrap();
+    let _old = old_host.start();
+    founder.await_current(&founder.agent, "c1");
+
+    founder.order(&["cluster", "expel", "c1"]).unwrap();
+    let _successor = founder.add("c1", &[]);
+}
+
+#[test]
+fn the_default_token_works_in_an_outage_before_any_program_has_used_it() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let (_host, client) = founder.add("c1", &["-service=web"]);
+    // Any request that could show the cached token would fetch it.
+    std::thread::sleep(Duration::from_secs(8));
+
+    founder.agent.crash();
+    assert_eq!(register(&client, "web"), 200);
 }
 
 #[test]
