@@ -57,7 +57,9 @@ def look_up(cluster: Cluster, agent: Api, service: str, mode: str) -> Lookup:
         is_offline = not reply.has_leader
 
     is_stale = cluster.shape.is_dns_stale if mode == "dns" else mode in ("stale", "cached")
-    is_kept = is_stale and is_offline and any(client.name == agent.name for client in cluster.clients)
+    # A managed cluster has `offline_discovery.default_reads`.
+    may_be_kept = is_stale or (mode == "default" and cluster.shape.is_managed)
+    is_kept = may_be_kept and is_offline and any(client.name == agent.name for client in cluster.clients)
     return Lookup(call, service, mode, tuple(addresses), is_stale, is_kept)
 
 
