@@ -151,6 +151,7 @@ impl Founder {
 
         let agent = host.start();
         self.await_current(&self.agent, name);
+        await_server(&agent);
         (host, agent)
     }
 
@@ -174,6 +175,12 @@ impl Founder {
             answer.code == 200 && answer.json()["Servers"].as_array().is_some_and(has_all)
         });
     }
+}
+
+/// The leader may see a host in gossip before that host has a server. Until then, it cannot resolve a token.
+#[track_caller]
+fn await_server(agent: &Agent) {
+    wait_until("it reaches a server", || agent.get("/v1/status/leader").send().code == 200);
 }
 
 fn register(agent: &Agent, name: &str) -> u16 {
@@ -654,6 +661,7 @@ fn a_host_that_has_missed_rotations_returns_by_itself() {
     }
     let agent = host.start();
     founder.await_current(&founder.agent, "c1");
+    await_server(&agent);
     assert_eq!(register(&agent, "web"), 200);
 }
 
