@@ -10,12 +10,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use acl::Authorizer;
 use cluster::Error;
-use futures_util::future::BoxFuture;
+use futures_util::future::{AbortHandle, Abortable, BoxFuture};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use local::Now;
 use local::change::Change;
 use local::owner::{Effect, Input, Notice, Owner, Request};
+use local::sync::Outcome;
 use state::member::Refusal;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Duration, Instant, sleep_until};
@@ -103,6 +104,8 @@ pub(crate) struct Task {
     runners: HashMap<String, Runner>,
     /// The commit and the calls that are under way.
     under_way: FuturesUnordered<BoxFuture<'static, Input>>,
+    /// Withdraws the write with this number.
+    withdrawals: HashMap<u64, AbortHandle>,
     /// The versions of the state and of its services that readers have.
     published: (u64, u64),
     gauges_due: Duration,
@@ -122,6 +125,7 @@ impl Task {
             last_ticket: 0,
             runners: HashMap::new(),
             under_way: FuturesUnordered::new(),
+            withdrawals: HashMap::new(),
             gauges_due: Duration::ZERO,
             lag_due: None,
         }
@@ -169,6 +173,9 @@ impl Task {
                 Input::Request(Request { ticket: self.last_ticket, change, may })
             }
         };
+        if let Input::Written { number, .. } = &input {
+            self.withdrawals.remove(number);
+        }
         if matches!(input, Input::Compared(_) | Input::ServerUp) {
             self.owner.handle(Input::Members(self.agent.lan_view().map_or(0, |members| members.len())), now);
         }
@@ -225,7 +232,15 @@ impl Task {
                 }
             }
             Effect::Compare { latest } => self.under_way.push(sync::compare(agent.clone(), latest).boxed()),
-            Effect::Write(call) => self.under_way.push(sync::write(agent.clone(), *call).boxed()),
+            Effect::Write(call) => {
+                let (withdrawal, registration) = AbortHandle::new_pair();
+                let withdrawn = Input::Written { number: call.number, outcome: Outcome::NoResponse };
+                self.withdrawals.insert(call.number, withdrawal);
+
+                let writing = Abortable::new(sync::write(agent.clone(), *call), registration);
+                self.under_way.push(writing.map(|written| written.unwrap_or(withdrawn)).boxed());
+            }
+            Effect::Withdraw { number } => self.withdrawals.get(&number).into_iter().for_each(AbortHandle::abort),
             Effect::Log(notice) => log(notice),
         }
     }

@@ -11,6 +11,7 @@ use cluster::features::unsynced::{Message, OwnInstances};
 use futures_util::future::join_all;
 use gossip::serf::consul;
 use gossip::serf::member::{Member, MemberStatus};
+use local::owner::Input;
 use rand::seq::IteratorRandom as _;
 use state::Level;
 use state::health::unsynced;
@@ -96,6 +97,12 @@ async fn handle_packets(agent: &Agent, mut packets: mpsc::Receiver<Bytes>, writt
                 }
                 _ => {}
             }
+        }
+
+        // Without the fence, a withdrawn write could still undo the newer one.
+        let has_fence = || agent.cluster().versions().all_have_fence(&agent.settings().datacenter);
+        if own.is_some() && *agent.shared.sync_lag.borrow() >= LAG_MIN && has_fence() {
+            agent.tell_owner(Input::Reported).await;
         }
 
         agent.send_insistently(replies).await;

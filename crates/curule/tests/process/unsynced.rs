@@ -159,6 +159,40 @@ fn failing_instances_leave_discovery_although_the_rpc_port_is_blocked() {
 }
 
 #[test]
+fn a_held_result_does_not_undo_the_report_of_a_recovery() {
+    in_own_network("unsynced::a_held_result_does_not_undo_the_report_of_a_recovery", |net| {
+        let servers = three_with(net, PATIENT);
+        let node = net.node(4);
+        let (_home, client) = client_on(&node, &servers);
+        let server = &servers[0].process;
+        register(&client, "");
+        await_catalog(server, "123", 0);
+
+        // Even a short failure in the catalog ends a session.
+        for check in ["service:1", "service:2"] {
+            let session = json!({"Node": "c1", "NodeChecks": [], "ServiceChecks": [{"ID": check}]});
+            server.put_json("/v1/session/create", &session).status(200);
+        }
+
+        // The first result is written to the connection. The second one waits for a ping.
+        node.block_rpc("10.7.0.0/24");
+        order(&client, "check/fail/service:1");
+        order(&client, "check/fail/service:2");
+        await_catalog(server, "3", 2);
+
+        order(&client, "check/pass/service:1?note=recovered");
+        order(&client, "check/pass/service:2?note=recovered");
+        await_catalog(server, "123", 0);
+
+        node.unblock_rpc();
+        wait_within(3 * WAIT_TIMEOUT, "the catalog has the newer results", || {
+            server.get("/v1/health/checks/web").status(200).text().matches("recovered").count() == 2
+        });
+        assert_eq!(server.get("/v1/session/node/c1").json().as_array().map(Vec::len), Some(2));
+    });
+}
+
+#[test]
 fn failing_instances_leave_discovery_although_udp_is_blocked_too() {
     in_own_network("unsynced::failing_instances_leave_discovery_although_udp_is_blocked_too", |net| {
         let servers = three_with(net, PATIENT);

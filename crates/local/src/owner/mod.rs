@@ -68,6 +68,8 @@ pub enum Input {
     CompareSoon,
     /// A server has come up.
     ServerUp,
+    /// The agent has told the leader through gossip how its instances are, because the catalog lags.
+    Reported,
     /// The number of members of the LAN pool.
     Members(usize),
 }
@@ -95,6 +97,10 @@ pub enum Effect {
         latest: bool,
     },
     Write(Box<Call>),
+    /// Stops waiting for a write, and does not send it any more. It still ends with [`Input::Written`].
+    Withdraw {
+        number: u64,
+    },
     Log(Notice),
 }
 
@@ -238,6 +244,7 @@ impl Owner {
             Input::StopSync => self.sync.stop(),
             Input::CompareSoon => self.sync.compare_soon(now),
             Input::ServerUp => self.sync.note_server_up(now),
+            Input::Reported => self.sync.withdraw_outdated(&mut self.effects),
             Input::Members(count) => self.sync.note_members(count),
         }
     }

@@ -166,6 +166,7 @@ impl Rig {
                     if matches!(applied, state::Outcome::Failed(_)) { Outcome::Rejected } else { Outcome::Done };
                 return Some(Input::Written { number: call.number, outcome });
             }
+            Effect::Withdraw { number } => return Some(Input::Written { number, outcome: Outcome::NoResponse }),
             Effect::Log(notice) => self.notices.push(notice),
             Effect::Stop { .. } | Effect::StoreStatus { .. } => {}
         }

@@ -38,6 +38,8 @@ pub(super) struct Mark {
     /// The versions of the first and the last change that the catalog may lack. `None` if no answer needs to wait.
     pub since: Option<u64>,
     latest: u64,
+    /// The version at which it has last become different. A repeated registration or a new output does not count.
+    changed: u64,
     /// The catalog has refused it since its last change.
     was_refused: bool,
     /// A write of it may still be executed.
@@ -157,6 +159,7 @@ impl Marks {
         id.clone_into(&mut mark.id);
         mark.since.get_or_insert(self.version);
         mark.latest = self.version;
+        mark.changed = self.version;
         mark
     }
 
@@ -173,10 +176,10 @@ impl Marks {
     /// Marks a record that a client has registered. If nothing has changed, the write only makes sure that the catalog
     /// still has it.
     fn mark_registered(&mut self, item: Item, id: &str, is_repeated: bool) -> &mut Mark {
-        let since = self.all.get(&item).and_then(|mark| mark.since);
+        let before = self.all.get(&item).map(|mark| (mark.since, mark.changed)).unwrap_or_default();
         let mark = self.mark_changed(item, id);
         if is_repeated {
-            mark.since = since;
+            (mark.since, mark.changed) = before;
         }
         mark
     }
@@ -184,6 +187,11 @@ impl Marks {
     /// Whether this record is written without having changed.
     pub(super) fn is_repeated(&self, item: &Item) -> bool {
         self.all.get(item).is_some_and(|mark| mark.since.is_none() && mark.stage != Stage::Blocked)
+    }
+
+    /// Whether a record of this write has become different since it was made.
+    pub(super) fn has_changed_since(&self, sent: &Sent) -> bool {
+        sent.items().any(|item| self.all.get(&item).is_some_and(|mark| mark.changed > sent.version))
     }
 
     pub(super) fn note_node(&mut self) {

@@ -259,6 +259,12 @@ impl Sync {
         }
     }
 
+    /// The leader has learned the current health through gossip. A write that has been held up must not undo that.
+    pub(crate) fn withdraw_outdated(&self, effects: &mut Vec<Effect>) {
+        let outdated = self.calls.iter().filter(|(_, (sent, _))| self.marks.has_changed_since(sent));
+        effects.extend(outdated.map(|(number, _)| Effect::Withdraw { number: *number }));
+    }
+
     /// Takes the outcome of a write. Returns the removals that the catalog now has.
     pub(crate) fn written(&mut self, number: u64, outcome: Outcome, local: &Local, now: Now) -> Vec<Item> {
         let Some((sent, epoch)) = self.calls.remove(&number) else { return Vec::new() };
@@ -266,6 +272,8 @@ impl Sync {
         if outcome == Outcome::NoResponse {
             self.doubt_until = now.uptime + DOUBT;
             self.comparison.due = self.comparison.due.min(now.uptime + DOUBT_INTERVAL);
+            // Like any other change, the newer one is tried at once.
+            self.retry_at.take_if(|_| self.marks.has_changed_since(&sent));
         }
         match self.marks.settle(sent, outcome, local) {
             Verdict::Removed(items) => return items,

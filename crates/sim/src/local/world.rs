@@ -259,6 +259,7 @@ impl World {
             }
             Effect::Compare { latest } => self.later(latency, AgentEvent::Compare { latest }),
             Effect::Write(call) => self.send(call, latency),
+            Effect::Withdraw { .. } => unreachable!("there is no gossip here"),
             Effect::Log(Notice::Reaped { service_id }) => {
                 self.figures.count(Counter::ServicesReaped);
                 self.oracle.reaped(&service_id, self.last_ticket);

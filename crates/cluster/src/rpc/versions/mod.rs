@@ -114,6 +114,11 @@ impl ServerVersions {
         self.0.load().get(&address).is_some_and(|server| server.level < Some(Level::MEMBERS))
     }
 
+    #[must_use]
+    pub fn all_have_fence(&self, datacenter: &str) -> bool {
+        self.oldest_in(datacenter).is_some_and(|server| !self.lacks_fence(server.address))
+    }
+
     pub(crate) fn runs_consul(&self, address: SocketAddr) -> bool {
         self.0.load().get(&address).is_some_and(|server| server.level.is_none())
     }

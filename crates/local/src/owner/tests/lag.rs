@@ -26,6 +26,31 @@ fn the_lag_grows_until_the_catalog_has_the_change() {
 }
 
 #[test]
+fn a_report_withdraws_only_the_writes_that_are_outdated() {
+    let mut rig = Rig::new();
+    let services = ["web", "db"];
+    services.iter().for_each(|id| drop(rig.ask(with_ttl(id))));
+    rig.take_writes();
+
+    rig.server_fault = Some(None);
+    rig.ask(beat("db-ttl", Status::Warning, ""));
+    rig.ask(beat("db-ttl", Status::Warning, "only the output is new"));
+    rig.ask(with_ttl("db"));
+
+    // Each further failure would lengthen the pause before the next attempt.
+    for status in [Status::Warning, Status::Critical, Status::Warning, Status::Critical] {
+        rig.ask(beat("web-ttl", status, ""));
+        rig.input(Input::Reported);
+    }
+
+    rig.ask(beat("web-ttl", Status::Passing, ""));
+    rig.server_fault = None;
+    rig.input(Input::Reported);
+    assert_eq!(rig.take_writes(), ["check web-ttl"]);
+    assert_eq!(rig.listed(), "db web db-ttl=critical web-ttl=passing");
+}
+
+#[test]
 fn a_check_without_a_result_makes_no_instance_critical() {
     let mut rig = Rig::new();
     let probe = json!({"TCP": "db:1", "Interval": "1s"});
