@@ -347,6 +347,14 @@ impl Agent {
         self.cluster().authorizer(token).await
     }
 
+    /// Like `patient_authorizer`, but a client agent applies the down policy as soon as gossip has given up its servers.
+    pub async fn prompt_authorizer(&self, token: &Secret) -> Result<Arc<dyn Authorizer>, Error> {
+        if self.cluster().servers().is_none() || self.is_recovery_token(token) {
+            return self.patient_authorizer(token).await;
+        }
+        self.cluster().clone().prompt().authorizer(token).await
+    }
+
     /// Like `authorizer`, for a request that no other server can answer. It may wait until this server has its data.
     pub async fn patient_authorizer(&self, token: &Secret) -> Result<Arc<dyn Authorizer>, Error> {
         let Some(server) = self.cluster().server().filter(|_| !self.is_recovery_token(token)) else {

@@ -131,6 +131,7 @@ impl Api {
         let may = match decides {
             // Boxed, so that other requests do not keep room for it.
             Decides::Here => Box::pin(self.agent.patient_authorizer(&secret)).await?,
+            Decides::HerePromptly => Box::pin(self.agent.prompt_authorizer(&secret)).await?,
             Decides::Nobody if self.settings.acls => Arc::new(ForwardedToken::refusing(secret)),
             Decides::There | Decides::Nobody => self.cluster.on_behalf_of(&secret).await?,
         };

@@ -66,7 +66,13 @@ impl<'a> Audited<'a> {
         route: &Route,
         req: &mut Request,
     ) -> Result<Reply, Failure> {
-        let caller = api.agent.authorizer(&api.secret(api.token_of(req))).await;
+        let token = api.secret(api.token_of(req));
+        let caller = if route.facts.is_heartbeat {
+            api.agent.prompt_authorizer(&token).await
+        } else {
+            api.agent.authorizer(&token).await
+        };
+
         // It is an easy mistake to give a token's secret in place of its accessor.
         if let Some(id) = req.path.strip_prefix(TOKENS).and_then(|rest| rest.split('/').next())
             && uuid::Uuid::try_parse(id).is_ok()

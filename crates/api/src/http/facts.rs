@@ -50,6 +50,8 @@ pub struct Facts {
     pub(super) write_params: WriteParams,
     /// It works while an enforced audit log fails, so that the failure can be seen.
     pub(super) is_monitoring: bool,
+    /// The token that has registered a check may report it without servers. A long wait would let the TTL run out.
+    pub(super) is_heartbeat: bool,
     /// It fails while ACLs are disabled.
     pub(super) needs_acls: bool,
     /// `discovery_max_stale` applies.
@@ -77,6 +79,7 @@ impl Facts {
         body: Load::Fields,
         write_params: WriteParams::Added(&[]),
         is_monitoring: false,
+        is_heartbeat: false,
         needs_acls: false,
         is_discovery: false,
         shows_mode: false,
@@ -88,6 +91,7 @@ impl Facts {
         counter: None,
     };
     pub const AGENT: Facts = Facts { datacenter: Datacenter::Ignored, ..Facts::PLAIN };
+    pub const HEARTBEAT: Facts = Facts { is_heartbeat: true, ..Facts::AGENT };
     pub const ACL: Facts = Facts::PLAIN.needing_acls();
     pub const DISCOVERY: Facts = Facts::PLAIN.for_discovery();
 

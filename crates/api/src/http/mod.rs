@@ -270,7 +270,7 @@ async fn authorize_and_handle(api: &Api, route: &Route, req: &mut Request) -> Re
         let caller = api.resolve_for(datacenter, api.token_of(req));
         return (route.handler)(api, req, &caller).await;
     }
-    let caller = match api.resolve(api.token_of(req), route.guard.decides()).await {
+    let caller = match api.resolve(api.token_of(req), route.decides()).await {
         // Compat: a token error on a read gets the same headers as any other failed read.
         Err(failure) if req.method == Method::GET => return Err(failed(req, failure)),
         resolved => resolved?,

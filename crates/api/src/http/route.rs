@@ -40,6 +40,8 @@ pub enum Guard {
 pub enum Decides {
     /// On this agent.
     Here,
+    /// On this agent, which does not wait for servers that gossip has given up.
+    HerePromptly,
     /// On the server that executes it.
     There,
     Nobody,
@@ -79,17 +81,20 @@ pub struct Route {
     pub handler: Handler,
 }
 
-impl Guard {
+impl Route {
     /// Where the token is resolved, if at all.
     #[must_use]
-    pub fn decides(self) -> Decides {
-        match self {
+    pub fn decides(&self) -> Decides {
+        match self.guard {
             Guard::Executed => Decides::There,
             Guard::Bearer(_) | Guard::Open(_) => Decides::Nobody,
+            Guard::Handler(_) if self.facts.is_heartbeat => Decides::HerePromptly,
             Guard::Handler(_) | Guard::Agent(_) | Guard::Node(_) | Guard::Operator(_) => Decides::Here,
         }
     }
+}
 
+impl Guard {
     /// Checks the permission that the route requires.
     pub fn check(self, may: &dyn Authorizer, node: &str) -> Result<(), Failure> {
         let (resource, access) = match self {

@@ -18,7 +18,7 @@ use metrics::counter;
 use net::rpc::{Sent, WriteKind};
 use server::ReadMode;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::handle::{Caller, Role};
 use super::router::{Patience, Plan, Router, Step, Target, View, blames_server};
@@ -172,7 +172,11 @@ impl Route {
             Caller::Agent | Caller::Task => Patience::Full,
         };
         let (needs_leader, is_repeatable) = (spec.needs_leader(mode), spec.is_repeatable);
-        Plan { needs_leader, is_repeatable, hold: self.client.hold, blocks, patience }
+        // Prompt and urgent callers have a fallback. That of a token lookup is a refusal, so it is worth the wait.
+        let has_fallback = self.is_urgent || self.is_prompt && !self.is_token_lookup;
+        let stays_with_last_server = self.servers().is_some() && !has_fallback;
+
+        Plan { needs_leader, is_repeatable, hold: self.client.hold, blocks, patience, stays_with_last_server }
     }
 
     /// The server in this process, if it relays this method to Consul now.
@@ -277,6 +281,10 @@ impl Path<'_> {
             }
 
             let may_arrive_late = route.is_urgent && sent.as_ref().is_some_and(Sent::may_have_happened);
+            // Giving it up resets the session, on which other calls may still wait for the last server.
+            if let Some(servers) = own.filter(|_| may_arrive_late) {
+                Box::pin(servers.any()).await;
+            }
             if may_arrive_late && route.client.versions.lacks_fence(address) {
                 Box::pin(until_closed(&route.client, address)).await;
             }
@@ -351,7 +359,14 @@ impl Path<'_> {
                 () = until(server.position(), is_lost) => {}
                 () = Box::pin(until(server.relay_leader_changes(), is_lost)) => {}
             },
-            Path::Client(servers) => until(servers.changes(), is_lost).await,
+            Path::Client(servers) => loop {
+                until(servers.changes(), is_lost).await;
+
+                let grace = self.view(|view| router.grace(view));
+                if grace.is_zero() || Box::pin(timeout(grace, servers.any())).await.is_err() {
+                    return;
+                }
+            },
             Path::Datacenter(datacenter) => tokio::select! {
                 () = until(datacenter.servers.changes(), is_lost) => {}
                 () = Box::pin(self.overdue(router, address, expected)), if !expected.is_zero() => {}

@@ -35,6 +35,8 @@ pub struct Route {
     pub(crate) is_quiet: bool,
     /// Calls leave a silent server after a second.
     pub(crate) is_urgent: bool,
+    /// Even a prompt call stays with the last server.
+    pub(crate) is_token_lookup: bool,
 }
 
 #[derive(Clone)]
@@ -71,6 +73,7 @@ impl LocalServer {
             is_prompt: false,
             is_quiet: false,
             is_urgent: false,
+            is_token_lookup: false,
         }
     }
 }
@@ -79,7 +82,15 @@ impl Route {
     /// The route of a client agent.
     pub(crate) fn remote(client: RpcClient, servers: Servers, listener: Option<Listener>) -> Self {
         let role = Role::Client { servers, listener };
-        Route { client, role, caller: Caller::Agent, is_prompt: false, is_quiet: false, is_urgent: false }
+        Route {
+            client,
+            role,
+            caller: Caller::Agent,
+            is_prompt: false,
+            is_quiet: false,
+            is_urgent: false,
+            is_token_lookup: false,
+        }
     }
 
     /// The audit log, if it records this protocol.

@@ -66,6 +66,10 @@ pub trait Source: Clone + Send + Sync + 'static {
         args: &Fields,
         may: &Arc<dyn Authorizer>,
     ) -> impl Future<Output = Result<Fields, Error>> + Send;
+    /// Returns when the caller prefers the down policy to a call that is still under way.
+    fn until_given_up(&self) -> impl Future<Output = ()> + Send {
+        std::future::pending()
+    }
     /// A policy that the servers did not send, because it does not apply in their datacenter. `None` if it does not
     /// apply here either.
     fn withheld_policy(&self, id: &str) -> Result<Option<Arc<Policy>>, Error>;
@@ -239,7 +243,13 @@ impl TokenCache {
             (None, _) if is_failing && self.extends() && self.settings.default == DefaultPolicy::Deny => {
                 LookupResult::Down(None)
             }
-            _ => return fetch.await,
+            (known, _) => {
+                return tokio::select! {
+                    biased;
+                    fetched = fetch => fetched,
+                    () = cluster.until_given_up() => Ok(LookupResult::Down(known)),
+                };
+            }
         };
         timeout_at(began + PATIENCE, fetch).await.unwrap_or(Ok(otherwise))
     }

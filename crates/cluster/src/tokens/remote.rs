@@ -70,7 +70,14 @@ impl Source for Route {
     }
 
     async fn call(&self, spec: &'static MethodSpec, args: &Fields, may: &Arc<dyn Authorizer>) -> Result<Fields, Error> {
-        self.clone().prompt().ask(spec, args, may).await
+        Route { is_token_lookup: true, ..self.clone().prompt() }.ask(spec, args, may).await
+    }
+
+    async fn until_given_up(&self) {
+        match self.servers() {
+            Some(servers) if self.is_prompt => servers.none().await,
+            _ => std::future::pending().await,
+        }
     }
 
     fn withheld_policy(&self, _id: &str) -> Result<Option<Arc<Policy>>, Error> {

@@ -4,8 +4,9 @@
 use conformance::{Agent, Answer, free_port, json};
 use nix::sys::signal::Signal;
 
-use crate::fixture::{RECOVERY, client};
-use crate::harness::{Home, Process, wait_until};
+use crate::cluster_acl::{ROOT, token};
+use crate::fixture::{Fixture, RECOVERY, client};
+use crate::harness::{Home, Process, WAIT_TIMEOUT, wait_until};
 
 /// With this, a call that waits for a server does not end, and its test fails.
 const NO_HURRY: &str = r#"performance { rpc_hold_timeout = "1h" }"#;
@@ -127,17 +128,79 @@ fn is_stopped(process: &Process) -> bool {
     })
 }
 
+fn freeze(server: &Process) {
+    server.signal(Signal::SIGSTOP);
+    wait_until("every thread of the server has stopped", || is_stopped(server));
+}
+
+fn has_lost_server(client: &Agent) -> bool {
+    let own = client.get("/v1/agent/self").header("X-Consul-Token", RECOVERY).json();
+    own["Stats"]["consul"]["known_servers"] == "0"
+}
+
 #[test]
 fn a_server_that_is_frozen_holds_nobody_up_for_long() {
-    let (_home, server, (_client_home, client)) = pair(NO_HURRY);
+    let gossip = r#"gossip_lan { probe_interval = "400ms", probe_timeout = "200ms" }"#;
+    let config = format!(r#"{NO_HURRY} {gossip} limits {{ rpc_client_timeout = "5s" }}"#);
+    let (_home, server, (_client_home, client)) = pair(&config);
     let index = client.get("/v1/catalog/nodes").status(200).index();
     std::thread::scope(|scope| {
         // One query that already waits for the server, and a new one.
         let watch = scope.spawn(|| client.get(format!("/v1/catalog/nodes?index={}&wait=10m", index + 100)).send().code);
-        server.signal(Signal::SIGSTOP);
-        wait_until("every thread of the server has stopped", || is_stopped(&server));
+        freeze(&server);
         assert_eq!(client.get("/v1/kv/a").send().code, 500);
         assert_eq!(watch.join().expect("the watch was answered"), 500);
+    });
+}
+
+#[test]
+fn running_requests_outlast_a_pause_of_the_only_server() {
+    let cluster = Fixture::servers(1).clients(1).acls().start();
+    let server = &cluster.servers[0].1;
+    let client = &cluster.clients[0].1;
+    let unseen = token(server, "web", r#"service "web" { policy = "write" }"#);
+    client.put("/v1/kv/a", "1").header("X-Consul-Token", ROOT).status(200);
+
+    let requests = [
+        client.get("/v1/health/service/unseen").header("X-Consul-Token", ROOT),
+        client.get("/v1/kv/a?index=1000000&wait=1s").header("X-Consul-Token", ROOT),
+        client.put_json("/v1/agent/service/register", &json!({"Name": "web"})).header("X-Consul-Token", &unseen),
+    ];
+    freeze(server);
+
+    let codes = std::thread::scope(|scope| {
+        let running = requests.map(|request| scope.spawn(|| request.patience(3 * WAIT_TIMEOUT).send().code));
+        wait_until("gossip gives the server up", || has_lost_server(client));
+
+        server.signal(Signal::SIGCONT);
+        running.map(|request| request.join().expect("it was answered"))
+    });
+    assert_eq!(codes, [200; 3]);
+}
+
+#[test]
+fn a_heartbeat_does_not_wait_for_a_server_that_gossip_has_given_up() {
+    let mut cluster = Fixture::servers(1).clients(1).acls().start();
+    let (home, client) = cluster.clients.remove(0);
+    let server = &cluster.servers[0].1;
+    let owner = token(server, "web", r#"service "web" { policy = "write" }"#);
+    let service = json!({"Name": "web", "Check": {"TTL": "1h"}});
+    client.put_json("/v1/agent/service/register", &service).header("X-Consul-Token", &owner).status(200);
+
+    // The agent stores no permissions.
+    client.crash();
+    let client = home.start_alone();
+    wait_until("it has a server", || client.get("/v1/status/leader").send().code == 200);
+    freeze(server);
+
+    let put = |path| client.put(path, "").header("X-Consul-Token", &owner).patience(3 * WAIT_TIMEOUT).send().code;
+    std::thread::scope(|scope| {
+        // It shares the lookup of the token. If the heartbeat waits until that has failed, this request fails too.
+        let removal = scope.spawn(|| put("/v1/agent/service/deregister/web"));
+        assert_eq!(put("/v1/agent/check/pass/service:web"), 200);
+
+        server.signal(Signal::SIGCONT);
+        assert_eq!(removal.join().expect("it was answered"), 200);
     });
 }
 
@@ -163,7 +226,6 @@ fn a_cached_watch_goes_on_when_the_server_is_back() {
 
 #[test]
 fn the_cache_forgets_what_a_token_may_no_longer_see() {
-    const ROOT: &str = "11111111-2222-3333-4444-555555555555";
     let acl = format!(
         r#"acl {{ enabled = true default_policy = "deny" token_ttl = "0s"
             tokens {{

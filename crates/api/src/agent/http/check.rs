@@ -42,21 +42,21 @@ pub(super) fn routes() -> Vec<Route> {
             pattern: "/v1/agent/check/pass/",
             methods: &["PUT"],
             guard: one,
-            facts: Facts::AGENT,
+            facts: Facts::HEARTBEAT,
             handler: |api, req, caller| Box::pin(heartbeat(api, req, caller, "/v1/agent/check/pass/", Status::Passing)),
         },
         Route {
             pattern: "/v1/agent/check/warn/",
             methods: &["PUT"],
             guard: one,
-            facts: Facts::AGENT,
+            facts: Facts::HEARTBEAT,
             handler: |api, req, caller| Box::pin(heartbeat(api, req, caller, "/v1/agent/check/warn/", Status::Warning)),
         },
         Route {
             pattern: "/v1/agent/check/fail/",
             methods: &["PUT"],
             guard: one,
-            facts: Facts::AGENT,
+            facts: Facts::HEARTBEAT,
             handler: |api, req, caller| {
                 Box::pin(heartbeat(api, req, caller, "/v1/agent/check/fail/", Status::Critical))
             },
@@ -65,7 +65,7 @@ pub(super) fn routes() -> Vec<Route> {
             pattern: "/v1/agent/check/update/",
             methods: &["PUT"],
             guard: one,
-            facts: Facts::AGENT,
+            facts: Facts::HEARTBEAT,
             handler: |api, req, caller| Box::pin(update(api, req, caller)),
         },
     ]

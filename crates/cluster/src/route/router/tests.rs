@@ -8,11 +8,17 @@ use crate::Error;
 use crate::rpc::limits::Exceeded;
 
 const HOLD: Duration = Duration::from_secs(7);
-const WRITE: Plan =
-    Plan { needs_leader: true, is_repeatable: false, hold: HOLD, blocks: Duration::ZERO, patience: Patience::Full };
+const WRITE: Plan = Plan {
+    needs_leader: true,
+    is_repeatable: false,
+    hold: HOLD,
+    blocks: Duration::ZERO,
+    patience: Patience::Full,
+    stays_with_last_server: true,
+};
 const READ: Plan = Plan { is_repeatable: true, ..WRITE };
 const WATCH: Plan = Plan { blocks: Duration::from_secs(300), ..READ };
-const PROMPT: Plan = Plan { patience: Patience::None, ..READ };
+const PROMPT: Plan = Plan { patience: Patience::None, stays_with_last_server: false, ..READ };
 
 fn address(name: char) -> SocketAddr {
     SocketAddr::from((Ipv4Addr::LOCALHOST, name.to_ascii_lowercase() as u16))
@@ -162,4 +168,14 @@ fn a_silent_server_is_left_only_for_a_better_one() {
     );
     assert!(is_lost(PROMPT, "a- b-"));
     assert!(!Router::new(PROMPT).is_lost(View::Client(&servers("a-")), address('a')));
+}
+
+#[test]
+fn a_call_stays_with_a_lost_server_only_if_there_is_no_other() {
+    let grace = |view| [READ, WRITE, WATCH, PROMPT].map(|plan| Router::new(plan).grace(view).as_secs());
+    let other = servers("b");
+
+    assert_eq!(grace(View::Client(&[])), [u64::MAX, u64::MAX, 7, 0]);
+    assert_eq!(grace(View::Client(&other)), [0; 4]);
+    assert_eq!(grace(View::Datacenter(&[])), [0; 4]);
 }

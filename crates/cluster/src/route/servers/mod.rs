@@ -135,6 +135,11 @@ impl Servers {
         let _ = self.0.order.subscribe().wait_for(|order| !order.servers().is_empty()).await;
     }
 
+    /// Returns as soon as no server is known.
+    pub(crate) async fn none(&self) {
+        let _ = self.0.order.subscribe().wait_for(|order| order.servers().is_empty()).await;
+    }
+
     pub(crate) fn addresses(&self, wanted: impl Fn(&KnownServer) -> bool) -> Vec<SocketAddr> {
         self.with(|servers| servers.iter().filter(|server| wanted(server)).map(|server| server.address).collect())
     }
