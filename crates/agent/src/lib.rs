@@ -28,6 +28,7 @@ mod membership;
 mod migration;
 mod operator;
 mod outage;
+mod outputs;
 mod owner;
 pub mod persist;
 mod pool;
@@ -119,6 +120,8 @@ struct Shared {
     compare: Notify,
     /// For how long this agent has tried in vain to bring the catalog up to date.
     sync_lag: watch::Sender<Duration>,
+    /// The numbers of the requests for outputs that other agents have served.
+    output_receipts: tokio::sync::broadcast::Sender<u64>,
     /// Whether ACLs have filtered the last comparison.
     sees_too_little: AtomicBool,
     /// See [`cluster::rpc::Stamp::writer`].
@@ -164,6 +167,7 @@ impl Agent {
             joined: Notify::new(),
             exhausted: Notify::new(),
             sync_lag: watch::Sender::default(),
+            output_receipts: tokio::sync::broadcast::Sender::new(outputs::ASKED_MAX),
             sees_too_little: AtomicBool::new(false),
             stamp_writer: rand::random(),
             compare: Notify::new(),

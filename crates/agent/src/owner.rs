@@ -36,6 +36,8 @@ type Answer = oneshot::Sender<Result<(), state::Error>>;
 
 pub(crate) enum Message {
     Change(Change, Arc<dyn Authorizer>, Answer),
+    /// See [`Input::WriteOutputs`].
+    WriteOutputs(Answer),
     Input(Input),
     /// Answered when readers see the earlier inputs.
     Flush(oneshot::Sender<()>),
@@ -168,10 +170,9 @@ impl Task {
             Message::Input(input) => input,
             Message::Flush(done) => return self.flushes.push(done),
             Message::Change(change, may, answer) => {
-                self.last_ticket += 1;
-                self.answers.insert(self.last_ticket, answer);
-                Input::Request(Request { ticket: self.last_ticket, change, may })
+                Input::Request(Request { ticket: self.ticket(answer), change, may })
             }
+            Message::WriteOutputs(answer) => Input::WriteOutputs { ticket: self.ticket(answer) },
         };
         if let Input::Written { number, .. } = &input {
             self.withdrawals.remove(number);
@@ -180,6 +181,12 @@ impl Task {
             self.owner.handle(Input::Members(self.agent.lan_view().map_or(0, |members| members.len())), now);
         }
         self.owner.handle(input, now);
+    }
+
+    fn ticket(&mut self, answer: Answer) -> u64 {
+        self.last_ticket += 1;
+        self.answers.insert(self.last_ticket, answer);
+        self.last_ticket
     }
 
     fn publish(&mut self) {

@@ -19,8 +19,8 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::Agent;
 use crate::pool::DirectPacket;
+use crate::{Agent, outputs};
 
 /// A shorter lag is usual while the agent moves to another server.
 const LAG_MIN: Duration = Duration::from_secs(3);
@@ -95,6 +95,10 @@ async fn handle_packets(agent: &Agent, mut packets: mpsc::Receiver<Bytes>, writt
                         written.notify_one();
                     }
                 }
+                (Message::WriteOutputs(asker, number), _) if writes.len() < WRITES_MAX => {
+                    writes.spawn(outputs::write_for(agent.clone(), asker, number));
+                }
+                (Message::WroteOutputs(number), _) => drop(agent.shared.output_receipts.send(number)),
                 _ => {}
             }
         }
@@ -160,6 +164,11 @@ fn is_server(member: &Member) -> bool {
 
 /// Consul would log each of these packets.
 fn takes_part(member: &Member) -> bool {
+    has_level(member, Level::CHECKS)
+}
+
+/// Whether this member is alive, and supports this level.
+pub(crate) fn has_level(member: &Member, needed: Level) -> bool {
     let level = member.tag(consul::CURULE_LEVEL_TAG).parse().map(Level);
-    member.status == MemberStatus::Alive && level.is_ok_and(|level| level >= Level::CHECKS)
+    member.status == MemberStatus::Alive && level.is_ok_and(|level| level >= needed)
 }

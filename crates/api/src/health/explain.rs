@@ -1,13 +1,18 @@
 //! `/v1/health/explain/<service>`: every instance, with the reasons why a query returns it or leaves it out. A Curule
 //! extension. It takes the parameters of `/v1/health/service/<service>`.
 
+use http::HeaderName;
 use serde::Serialize;
-use state::catalog::{CheckServiceNode, ServiceQuery};
-use state::health::{HealthServiceNodes, reasons_against};
+use server::{ReadMode, ReadOptions};
+use state::catalog::{CheckServiceNode, SERF_HEALTH, ServiceQuery};
+use state::health::{HealthServiceNodes, PASSING, reasons_against};
 
 use super::http::service_query;
 use crate::Api;
 use crate::http::{Caller, Failure, Filtering, Rendered, Reply, Request, answer_key, read_options, serve_query};
+
+/// Set if `?refresh` has reached all agents that it concerns.
+const REFRESHED: HeaderName = HeaderName::from_static("x-curule-refreshed");
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -25,7 +30,7 @@ fn explain<'a>(query: &ServiceQuery, filter: &Filtering, row: &'a CheckServiceNo
     }
     let returned = reasons.is_empty();
     if returned {
-        let all_pass = row.checks.iter().all(|check| check.status == state::health::PASSING);
+        let all_pass = row.checks.iter().all(|check| check.status == PASSING);
         reasons.push(if all_pass { "all its checks pass" } else { "the query does not ask for passing checks" }.into());
     }
     Explained { row, returned, reasons }
@@ -43,8 +48,25 @@ pub(super) async fn explained(api: &Api, req: &mut Request, caller: &Caller) -> 
         source: query.source.clone(),
         ..ServiceQuery::default()
     });
-    serve_query(api, req, caller, &options, &everything, key.as_deref(), |rows| {
+    let is_refreshed = req.has("refresh") && Box::pin(refresh_outputs(api, caller, &everything)).await;
+
+    let reply = serve_query(api, req, caller, &options, &everything, key.as_deref(), |rows| {
         Ok(Rendered::json(&rows.iter().map(|row| explain(&query, &filter, row)).collect::<Vec<_>>()))
-    })
-    .await
+    });
+    let reply = reply.await?;
+    Ok(if is_refreshed { reply.with_header(REFRESHED, "true") } else { reply })
+}
+
+/// Returns whether the catalog now has the current output of each failing check that the caller may see.
+async fn refresh_outputs(api: &Api, caller: &Caller, query: &HealthServiceNodes) -> bool {
+    if caller.elsewhere.is_some() || !query.0.peer_name.is_empty() {
+        return false;
+    }
+    let options = ReadOptions { mode: ReadMode::Stale, ..ReadOptions::default() };
+    let Ok(rows) = api.cluster.read(query, &options, &caller.may).await else { return false };
+
+    // The servers write `serfHealth`.
+    let checks = rows.answer.iter().flat_map(|row| row.checks.iter());
+    let failing = checks.filter(|check| check.status != PASSING && check.check_id != SERF_HEALTH);
+    api.agent.refresh_outputs(failing.map(|check| check.node.to_lowercase()).collect()).await
 }

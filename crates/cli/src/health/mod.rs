@@ -1,7 +1,5 @@
 //! `catalog explain`: why clients get an instance of a service, or don't. Consul has no such command.
 
-use std::collections::BTreeMap;
-
 use go::flags::{Flag, Kind};
 use serde::{Deserialize, Serialize};
 use state::catalog::SERF_HEALTH;
@@ -48,7 +46,6 @@ struct Explained {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct Check {
-    node: String,
     #[serde(rename = "CheckID")]
     check_id: String,
     name: String,
@@ -98,8 +95,13 @@ fn explain(invocation: &mut Invocation<'_>) -> Exit {
     for tag in invocation.parsed.list("tag") {
         request = request.with("tag", tag);
     }
-    let mut rows: Vec<Explained> =
-        invocation.ask(request, ERROR_PREFIX)?.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
+    if !is_json {
+        request = request.with("refresh", "true");
+    }
+
+    let response = invocation.ask(request, ERROR_PREFIX)?;
+    let is_refreshed = response.headers.contains_key("x-curule-refreshed");
+    let rows: Vec<Explained> = response.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
     if is_json {
         let shown = rows.iter().map(|Explained { node, service, returned, reasons, .. }| Instance {
             id: &service.id,
@@ -115,34 +117,18 @@ fn explain(invocation: &mut Invocation<'_>) -> Exit {
         invocation.io.complain("If the servers have refused a registration, the log of that host's agent says so.");
     } else {
         invocation.io.say(table(&rows));
-        let has_old_output = refresh_outputs(invocation, &mut rows);
         rows.iter().flat_map(outputs).for_each(|line| invocation.io.complain(line));
-        if has_old_output {
-            invocation.io.complain("Outputs from other hosts can be minutes old. Run this there for the current ones.");
+        if !is_refreshed && rows.iter().any(may_have_old_output) {
+            invocation.io.complain("Not all hosts have sent their current outputs, so these can be minutes old.");
         }
     }
     Ok(if rows.iter().any(|row| row.returned) { 0 } else { NONE })
 }
 
-/// The catalog gets a new output only after `check_update_interval`, but this agent has those of its own checks. Returns
-/// whether a failing check is another agent's.
-fn refresh_outputs(invocation: &mut Invocation<'_>, rows: &mut [Explained]) -> bool {
-    let checks = rows.iter_mut().flat_map(|row| row.checks.iter_mut().flatten());
-    let mut failing: Vec<_> =
-        checks.filter(|check| check.status != "passing" && check.check_id != SERF_HEALTH).collect();
-    if failing.is_empty() {
-        return false;
-    }
-
-    let own: BTreeMap<String, Check> = match invocation.parsed.given("datacenter") {
-        Some(_) => BTreeMap::new(),
-        None => invocation.ask_json(Request::get("/v1/agent/checks"), "").unwrap_or_default(),
-    };
-    failing.retain_mut(|check| {
-        let current = own.get(&check.check_id).filter(|own| own.node == check.node && own.status == check.status);
-        current.map(|current| check.output.clone_from(&current.output)).is_none()
-    });
-    failing.iter().any(|check| !check.output.is_empty())
+/// The catalog gets a new output only after `check_update_interval`, unless its agent is asked.
+fn may_have_old_output(row: &Explained) -> bool {
+    let is_deferred = |check: &Check| check.status != "passing" && check.check_id != SERF_HEALTH;
+    row.checks.iter().flatten().any(|check| is_deferred(check) && !check.output.is_empty())
 }
 
 /// What the failing checks of an instance say. It goes to the error output, because scripts may read the table.
@@ -184,7 +170,7 @@ mod tests {
         let expect = "Instance  Node  Returned  Why\nweb-1     n1    yes       all its checks pass\nweb-2     n2    no        \
                       a; b\n";
         assert_eq!((found.code, found.out.as_str()), (0, expect));
-        let note = "Outputs from other hosts can be minutes old. Run this there for the current ones.";
+        let note = "Not all hosts have sent their current outputs, so these can be minutes old.";
         assert_eq!(found.err, format!("web-2: \"http\" says \"no\\nway\"\n{note}\n"));
         let json = agent.run(&["catalog", "explain", "-all", "-tag=v3", "-format=json", "web"]);
         let expect = "[\n    {\n        \"ID\": \"web-1\",\n        \"Node\": \"n1\",\n        \"Returned\": false,\n        \
@@ -196,10 +182,9 @@ mod tests {
         assert_eq!(
             agent.lines(),
             [
-                "GET /v1/health/explain/web%2Fx?passing=true&tag=v2",
-                "GET /v1/agent/checks",
+                "GET /v1/health/explain/web%2Fx?passing=true&refresh=true&tag=v2",
                 "GET /v1/health/explain/web?tag=v3",
-                "GET /v1/health/explain/web?passing=true",
+                "GET /v1/health/explain/web?passing=true&refresh=true",
             ]
         );
         assert_eq!(agent.run(&["catalog", "explain", "-format=x", "web"]).err, "Unknown format: x\n");

@@ -4,9 +4,12 @@ use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use conformance::{Value, json};
+use nix::sys::signal::Signal;
 use wire::time::GoTime;
 
-use crate::harness::{Home, Process};
+use crate::cluster_acl::ROOT;
+use crate::fixture::Fixture;
+use crate::harness::{Home, Process, wait_until};
 
 const QUERIES: [&str; 6] =
     ["", "?passing", "?tag=v2", "?tag=v1&tag=v2", "?passing&node-meta=rack:1", "?filter=Service.Port==81"];
@@ -104,15 +107,33 @@ fn changes_have_times() {
 }
 
 #[test]
-fn the_command_shows_the_current_output_of_its_own_agent() {
-    let agent = Home::dev().start();
-    agent.put_json("/v1/agent/service/register", &json!({"Name": "web", "Check": {"TTL": "1h"}})).status(200);
-    for note in ["former", "latest"] {
-        agent.put(format!("/v1/agent/check/warn/service:web?note={note}"), "").status(200);
+fn the_command_shows_the_current_outputs_of_all_hosts() {
+    let cluster = Fixture::servers(1).clients(2).acls().start();
+    let hosts = [&cluster.servers[0].1, &cluster.clients[0].1, &cluster.clients[1].1];
+    let report = |note: &str| {
+        for host in hosts {
+            host.put(format!("/v1/agent/check/warn/service:web?note={note}"), "")
+                .header("X-Consul-Token", ROOT)
+                .status(200);
+        }
+    };
+    for host in hosts {
+        let service = json!({"Name": "web", "Check": {"TTL": "1h"}});
+        host.put_json("/v1/agent/service/register", &service).header("X-Consul-Token", ROOT).status(200);
     }
-    agent.get("/v1/health/checks/web").status(200).contains("former");
+    report("former");
+    report("latest");
+    hosts[1].get("/v1/health/explain/web").header("X-Consul-Token", ROOT).status(200).contains("former");
 
-    let words = ["catalog", "explain", &format!("-http-addr={}", agent.http), "web"];
-    let output = Command::new(env!("CARGO_BIN_EXE_curule")).args(words).output().unwrap();
-    assert_eq!(String::from_utf8_lossy(&output.stderr), "web: \"Service 'web' check\" says \"latest\"\n");
+    let explain = || {
+        let address = format!("-http-addr={}", hosts[1].http);
+        let words = ["catalog", "explain", &address, "-token", ROOT, "web"];
+        let output = Command::new(env!("CARGO_BIN_EXE_curule")).args(words).output().unwrap();
+        String::from_utf8_lossy(&output.stderr).into_owned()
+    };
+    let line = "web: \"Service 'web' check\" says \"latest\"\n";
+    wait_until("all hosts answer within a second", || explain() == line.repeat(3));
+
+    hosts[2].signal(Signal::SIGSTOP);
+    assert!(explain().ends_with("these can be minutes old.\n"));
 }

@@ -60,6 +60,10 @@ pub enum Input {
         number: u64,
         outcome: Outcome,
     },
+    /// Asks for an answer once the catalog has the current outputs of the checks that fail.
+    WriteOutputs {
+        ticket: u64,
+    },
     /// A server is known, and the configuration is registered.
     StartSync,
     /// The agent leaves the cluster. The leader removes its records, and they must not come back.
@@ -239,6 +243,10 @@ impl Owner {
                 for item in self.sync.written(number, outcome, &self.local, now) {
                     self.forget_removal(item, now);
                 }
+            }
+            Input::WriteOutputs { ticket } => {
+                let items = self.sync.release_failing_outputs(&self.local);
+                self.answers.add(Waiter { ticket, items, version: self.sync.version(), awaits_repeats: false }, now);
             }
             Input::StartSync => self.sync.start(),
             Input::StopSync => self.sync.stop(),

@@ -229,6 +229,27 @@ fn output_changes_wait_and_status_changes_do_not() {
 }
 
 #[test]
+fn the_outputs_of_failing_checks_are_written_on_request() {
+    let mut rig = Rig::new();
+    for (id, status) in [("web", Status::Critical), ("db", Status::Passing)] {
+        rig.ask(with_ttl(id));
+        rig.ask(beat(&format!("{id}-ttl"), status, "former"));
+        rig.ask(beat(&format!("{id}-ttl"), status, "latest"));
+    }
+    rig.take_writes();
+
+    rig.input(Input::WriteOutputs { ticket: 100 });
+    assert_eq!((rig.answer(100), rig.take_writes()), ("ok".into(), vec!["check web-ttl".into()]));
+
+    rig.ask(beat("web-ttl", Status::Critical, "even later"));
+    rig.server_fault = Some(None);
+    for ticket in [101, 102] {
+        rig.input(Input::WriteOutputs { ticket });
+        assert_eq!(rig.answer(ticket), "waits");
+    }
+}
+
+#[test]
 fn a_change_that_fails_halfway_leaves_nothing() {
     let mut rig = Rig::with(Settings { sidecar_ports: 0..=0, ..settings() });
     let refusal = rig.ask(register(json!({"Name": "web", "Connect": {"SidecarService": {}}})));

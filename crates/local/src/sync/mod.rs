@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use state::Folded;
+use state::health::PASSING;
 
 pub use self::call::{Action, Call, Item, Outcome, Token};
 pub use self::compare::Listing;
@@ -122,6 +123,21 @@ impl Sync {
         let interval = settings.check_update_interval;
         let due = *self.deferred.entry(id).or_insert(now.uptime.saturating_add(interval.mul_f64(0.5 + now.jitter)));
         self.next_deferred = Some(self.next_deferred.map_or(due, |next| next.min(due)));
+    }
+
+    /// Ends the deferral of the outputs of failing checks. Returns those checks.
+    pub(crate) fn release_failing_outputs(&mut self, local: &Local) -> Vec<Item> {
+        let failing = local.checks().filter(|own| own.check.status != PASSING);
+        let items = failing.map(|own| {
+            let id = Folded::from(own.check.check_id.as_str());
+            if self.deferred.remove(&id).is_some() {
+                self.marks.note_output(id.clone(), local);
+                self.marks.mark(Item::Check(id.clone()), &own.check.check_id);
+                self.is_stirred = true;
+            }
+            Item::Check(id)
+        });
+        items.collect()
     }
 
     /// Call this once a server is known and the configuration is registered. Then the catalog loses what this agent

@@ -22,6 +22,9 @@ pub enum Message {
     /// From this server.
     Question(String, Question),
     Answer(Answer),
+    /// This node asks for the current outputs of failing checks in the catalog. The receipt has the same number.
+    WriteOutputs(String, u64),
+    WroteOutputs(u64),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
