@@ -51,6 +51,7 @@ async fn remove_expelled(agent: &Agent, state: &State, gossiped: &[Member], is_r
     let is_expelled = |id: &str| !id.is_empty() && expelled.contains(&id.to_ascii_lowercase());
 
     for member in gossiped.iter().filter(|member| is_expelled(member.tag("id"))) {
+        // To gossip, a name in another case is another member.
         let has_successor = state.members().any(|successor| successor.name == member.name);
         match member.status {
             // During the rotation, the hints still tell the host to ask the leader.

@@ -135,7 +135,7 @@ impl LocalServer {
     pub(crate) fn view(&self) -> View<'static> {
         // An expelled server gives all calls back at once, even if `peers.json` has made it a leader.
         if self.withholds_state() {
-            return View::Server { leads: false, leader: Leader::Unknown, has_left: true };
+            return View::Expelled;
         }
 
         let leads = self.is_leader();

@@ -59,6 +59,8 @@ pub enum Patience {
 pub enum View<'a> {
     /// This agent is one of them. It `leads` once it has caught up after its election.
     Server { leads: bool, leader: Leader, has_left: bool },
+    /// This agent was one of them, and is expelled.
+    Expelled,
     /// This agent is a client of these servers.
     Client(&'a [KnownServer]),
     /// This agent is a server, and these are in another datacenter.
@@ -187,6 +189,7 @@ impl Router {
     pub fn is_lost(&self, view: View<'_>, address: SocketAddr) -> bool {
         let servers = match view {
             View::Server { leader, .. } => return leader != Leader::Unknown && leader != Leader::Other(address),
+            View::Expelled => return false,
             View::Client(servers) | View::Datacenter(servers) => servers,
         };
         let is_better = |other: &KnownServer| other.is_healthy() && self.is_untried(other);
@@ -239,7 +242,7 @@ impl Router {
             // A server that has not caught up passes even a stale read on to the leader.
             View::Server { .. } if !self.plan.needs_leader && !self.tried.contains(&Target::Here) => Target::Here,
             View::Server { leader: Leader::Other(address), .. } => Target::There(address),
-            View::Server { .. } => return None,
+            View::Server { .. } | View::Expelled => return None,
             View::Client(servers) | View::Datacenter(servers) => {
                 let usable = servers.iter().filter(|server| self.is_usable(server, view) && self.is_untried(server));
                 let is_detour = |server: &KnownServer| self.prefers_leader() && !server.leads;
@@ -274,7 +277,7 @@ impl Router {
 
     fn may_wait(&self, view: View<'_>, now: Duration) -> bool {
         match (view, self.plan.patience) {
-            (_, Patience::None) | (View::Datacenter(_) | View::Client([]), _) => false,
+            (_, Patience::None) | (View::Datacenter(_) | View::Client([]) | View::Expelled, _) => false,
             (View::Server { has_left, .. }, patience) => !has_left || patience == Patience::Full,
             (View::Client(_), _) => !matches!(self.last_error, Some(Error::Unreachable(_))) || now < self.restart_until,
         }
@@ -283,9 +286,11 @@ impl Router {
     /// The error that Consul returns in this situation.
     fn final_error(&mut self, view: View<'_>) -> Error {
         match (self.last_error.take(), view) {
-            (None | Some(Error::Unreachable(_)), View::Server { .. }) => Error::NoLeader,
+            (None | Some(Error::Unreachable(_)), View::Server { .. } | View::Expelled) => Error::NoLeader,
             // With this error, a client agent repeats its query for the rest of the wait.
-            (Some(Error::Interrupted(_)), View::Server { .. }) if self.plan.is_repeatable => Error::NoLeader,
+            (Some(Error::Interrupted(_)), View::Server { .. } | View::Expelled) if self.plan.is_repeatable => {
+                Error::NoLeader
+            }
             (None, View::Client(_)) | (Some(Error::NoLeader), View::Client([])) => {
                 Error::Unreachable("No known Consul servers".to_owned())
             }

@@ -490,6 +490,10 @@ fn an_expelled_server_holds_no_call_of_a_client_agent() {
             expel.is_finished()
         });
     });
+
+    wait_until("it refuses its own clients too", || {
+        founder.get(&founder.agent, "/v1/catalog/nodes").text().contains("was expelled")
+    });
 }
 
 #[test]
