@@ -179,6 +179,24 @@ fn running_requests_outlast_a_pause_of_the_only_server() {
 }
 
 #[test]
+fn a_write_of_the_agent_does_not_reset_the_connection_to_the_only_server() {
+    let (_home, server, (_client_home, client)) = pair("");
+    client.put("/v1/agent/check/register", r#"{"Name": "a", "TTL": "1h"}"#).status(200);
+    freeze(&server);
+
+    std::thread::scope(|scope| {
+        let read = scope.spawn(|| client.get("/v1/catalog/nodes").patience(3 * WAIT_TIMEOUT).send().code);
+        client.put("/v1/agent/check/pass/a", "").status(200);
+        wait_until("gossip gives the server up", || has_lost_server(&client));
+
+        // The request has waited 7 s for the catalog. A write at a lost server is given up after 11 s.
+        std::thread::sleep(std::time::Duration::from_secs(6));
+        server.signal(Signal::SIGCONT);
+        assert_eq!(read.join().expect("it was answered"), 200);
+    });
+}
+
+#[test]
 fn a_heartbeat_does_not_wait_for_a_server_that_gossip_has_given_up() {
     let mut cluster = Fixture::servers(1).clients(1).acls().start();
     let (home, client) = cluster.clients.remove(0);
