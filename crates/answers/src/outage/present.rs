@@ -97,11 +97,18 @@ impl Answers {
 
         let nodes = Arc::clone(&view.nodes);
         let is_useless = view.is_void && last_resort.is_none() || answer.found.meta.index < reader.read.min_index;
+        let has_lost_last = view.is_void && view.serves;
         let empties_list = !view.serves && basis.corrects && answer.found.meta.index > reader.read.min_index;
         if let Some(until) = self.await_reports(&nodes, latest) {
             return self.watch(reader, Some(nodes), Some(until));
         }
         if is_useless && basis.kept.is_some() {
+            return self.give_up(reader, Some(nodes));
+        }
+
+        // A server without a leader cannot learn that the last instance has failed.
+        if has_lost_last && basis.kept.is_none() && self.is_down() && !basis.answer.found.meta.known_leader {
+            reader.has_failed = true;
             return self.give_up(reader, Some(nodes));
         }
 

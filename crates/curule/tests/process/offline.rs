@@ -257,7 +257,7 @@ fn a_watcher_misses_no_change_during_or_after_an_outage() {
 #[test]
 fn frozen_servers_and_servers_without_a_leader_are_down_too() {
     let mut servers = Fixture::servers(3).start_for_faults();
-    let ((_home, asker), [one, _two]) = asker_and_hosts(&servers);
+    let ((_home, asker), [one, two]) = asker_and_hosts(&servers);
     servers.iter().for_each(|(_, server)| server.signal(Signal::SIGSTOP));
     assert_eq!(by_dns(&asker, "web.service.consul"), "12");
     servers.iter().for_each(|(_, server)| server.signal(Signal::SIGCONT));
@@ -269,6 +269,13 @@ fn frozen_servers_and_servers_without_a_leader_are_down_too() {
     set_check(&one, "fail");
     await_instances(&asker, "2");
     assert_eq!(of_rows(&survivor.1.get(WEB).status(200).json()), "12");
+
+    set_check(&two, "fail");
+    wait_until("the survivor's dead instances are not served", || asker.get(WEB).send().code == 500);
+    assert_eq!(asker.dig("web.service.consul", "A").ask().code, SERVFAIL);
+    set_check(&one, "pass");
+    wait_until("one is back", || asker.get(WEB).send().code == 200);
+    await_instances(&asker, "1");
 }
 
 #[test]
