@@ -260,6 +260,9 @@ impl Path<'_> {
         let own = if let Path::Client(servers) = self { Some(*servers) } else { None };
         let doubts = self.pings().filter(|pings| sent.is_some() && pings.doubts(&route.client, address));
         let vetted = async {
+            if router.is_late() && Box::pin(route.leader_named_by(address)).await.is_some_and(|name| name.is_empty()) {
+                return Err(Error::NoLeader);
+            }
             if let Some(pings) = doubts {
                 Box::pin(self.hold_write(pings, router, address, route)).await?;
             }

@@ -135,13 +135,22 @@ pub struct Router {
     pauses: u32,
     /// Until then, a server that closed its connection may still be restarting.
     restart_until: Duration,
+    is_late: bool,
 }
 
 impl Router {
     #[must_use]
     pub fn new(plan: Plan) -> Self {
         let deadline = plan.hold.saturating_add(plan.blocks);
-        Router { plan, deadline, tried: Vec::new(), last_error: None, pauses: 0, restart_until: Duration::ZERO }
+        Router {
+            plan,
+            deadline,
+            tried: Vec::new(),
+            last_error: None,
+            pauses: 0,
+            restart_until: Duration::ZERO,
+            is_late: false,
+        }
     }
 
     /// `dice` returns a random number from 0 to 1.
@@ -150,6 +159,8 @@ impl Router {
             return Step::Fail(self.final_error(view));
         }
         if let Some(target) = self.untried(view).filter(|_| !self.must_pause(view)) {
+            let was_held = matches!((view, &self.last_error), (View::Client(_), Some(Error::NoLeader)));
+            self.is_late = was_held && self.deadline.saturating_sub(now) < self.plan.hold - self.plan.hold / 4;
             return Step::Try(target);
         }
         if self.plan.patience == Patience::Forwarded {
@@ -162,6 +173,11 @@ impl Router {
         }
         self.tried.clear();
         Step::Wait(pause)
+    }
+
+    /// Whether this attempt needs a server that names a leader. Another one would hold it long past the deadline.
+    pub(crate) fn is_late(&self) -> bool {
+        self.is_late
     }
 
     /// A blocking query stays on a follower, which moves it as soon as another server leads.

@@ -179,3 +179,20 @@ fn a_call_stays_with_a_lost_server_only_if_there_is_no_other() {
     assert_eq!(grace(View::Client(&other)), [0; 4]);
     assert_eq!(grace(View::Datacenter(&[])), [0; 4]);
 }
+
+#[test]
+fn a_second_server_may_not_hold_a_call_again() {
+    let known = servers("a b");
+    let is_late = |plan, seconds| {
+        let now = Duration::from_secs(seconds);
+        let mut router = Router::new(plan);
+        router.failed(Target::There(address('a')), Error::NoLeader, now);
+
+        let steps = [(); 2].map(|()| router.next(View::Client(&known), now, || 0.0));
+        assert!(matches!(steps, [Step::Wait(_), Step::Try(_)]), "{steps:?}");
+        router.is_late()
+    };
+
+    assert_eq!([1, 2, 6].map(|seconds| is_late(WRITE, seconds)), [false, true, true]);
+    assert_eq!([6, 300, 303].map(|seconds| is_late(WATCH, seconds)), [false, false, true]);
+}

@@ -229,7 +229,7 @@ impl Route {
     }
 
     /// `None` if the server does not answer in time. Empty if it knows no leader.
-    async fn leader_named_by(&self, address: SocketAddr) -> Option<String> {
+    pub(super) async fn leader_named_by(&self, address: SocketAddr) -> Option<String> {
         self.client.leader_named_by(address, LEADER_TIMEOUT).await
     }
 }
