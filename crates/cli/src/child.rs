@@ -57,6 +57,16 @@ pub fn become_bound(parent: u64, words: &[String]) -> String {
     }
 }
 
+/// Why a program is not [startable](programs::is_startable).
+pub fn lookup_refusal(program: &str) -> String {
+    if program.contains(is_separator) {
+        let reason = std::fs::metadata(program).map_or_else(|error| go::reason(&error), |_| "permission denied".into());
+        format!("fork/exec {program}: {reason}")
+    } else {
+        start_refusal(&[program.to_owned()], &std::io::ErrorKind::NotFound.into())
+    }
+}
+
 /// Why a program could not be started.
 pub fn start_refusal(words: &[String], error: &std::io::Error) -> String {
     let program = words.first().map(String::as_str).unwrap_or_default();

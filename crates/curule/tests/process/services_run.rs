@@ -199,3 +199,24 @@ fn bad_input_starts_no_program() {
     }
     assert!(instances(&agent, "").is_empty());
 }
+
+#[test]
+fn a_program_that_cannot_start_leaves_the_instance_with_its_id_alone() {
+    let home = Home::dev();
+    let agent = home.start();
+    agent.put("/v1/agent/service/register", r#"{"Name": "web", "Port": 80}"#).status(200);
+    let text = home.write("text", "not executable");
+
+    for (program, reason) in [
+        ("no-such-program", "executable file not found in $PATH"),
+        ("/no/such/program", "no such file or directory"),
+        (text.to_str().unwrap(), "permission denied"),
+    ] {
+        let words = ["services", "run", &format!("-http-addr={}", agent.http), "-name=web", "-port=81", "--", program];
+        let output = Command::new(env!("CARGO_BIN_EXE_curule")).args(words).output().unwrap();
+
+        assert_eq!(output.status.code(), Some(1));
+        assert!(String::from_utf8_lossy(&output.stderr).contains(reason), "{output:?}");
+        assert_eq!(agent.get("/v1/agent/service/web").status(200).json()["Port"], 80);
+    }
+}

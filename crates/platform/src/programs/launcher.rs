@@ -96,7 +96,9 @@ fn turn_huge_pages_off(_: bool) -> bool {
     false
 }
 
-fn is_startable(program: &OsStr) -> bool {
+/// Whether this is an executable file, or the name of one in `PATH`.
+#[must_use]
+pub fn is_startable(program: &OsStr) -> bool {
     let is_executable = |path: &Path| path.is_file() && access(path, AccessFlags::X_OK).is_ok();
     if program.as_bytes().contains(&b'/') {
         return is_executable(Path::new(program));

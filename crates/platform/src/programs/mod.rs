@@ -13,14 +13,14 @@ use std::process::ExitStatus;
 #[cfg(unix)]
 pub use self::init::supervise_as_init;
 #[cfg(unix)]
-pub use self::launcher::{command, open_files_limit, prepare_process, raise_open_files, run_as_launcher};
+pub use self::launcher::{command, is_startable, open_files_limit, prepare_process, raise_open_files, run_as_launcher};
 pub use self::system::{
     BINDING_BINARY, Child, Group, Output, SCRIPT_SUFFIX, become_bound, browser, exec_with_secret_file, exit_code,
     forward, pass_to_shell, run_main, shell, shell_quoted, spawn,
 };
 #[cfg(windows)]
 pub use self::system::{
-    command, open_files_limit, prepare_process, raise_open_files, run_as_launcher, supervise_as_init,
+    command, is_startable, open_files_limit, prepare_process, raise_open_files, run_as_launcher, supervise_as_init,
 };
 
 /// The error text if a child has failed, as Go words it.

@@ -62,6 +62,12 @@ pub fn command(program: impl AsRef<OsStr>) -> Command {
     find(program, &directories, &extensions).map_or_else(|| Command::new(program), Command::new)
 }
 
+/// Always `true`: Windows also looks in folders that are not in `PATH`, so only the start can tell.
+#[must_use]
+pub fn is_startable(_program: &OsStr) -> bool {
+    true
+}
+
 /// Compat: Go tries each extension in each directory. Rust would try only `.exe`, and miss `npm.cmd`.
 fn find(program: &OsStr, directories: &OsStr, extensions: &str) -> Option<PathBuf> {
     let program = Path::new(program);

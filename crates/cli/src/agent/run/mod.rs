@@ -57,6 +57,11 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
     }
 
     let words = definition::take_program(&mut invocation.parsed)?;
+    // The registration would replace a running instance with the same ID.
+    if let Some(name) = words.first().filter(|name| !programs::is_startable(name.as_ref())) {
+        return Err(format!("Error starting the program: {}", child::lookup_refusal(name)).into());
+    }
+
     let services = definition::services(invocation)?.into_iter().map(Presence::new).collect();
     let program = Program {
         words,
