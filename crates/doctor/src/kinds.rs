@@ -577,8 +577,8 @@ pub(crate) const AGENTS_NOT_SYNCED: Kind = Kind {
     code: "agents_not_synced",
     severity: Warning,
     summary: "Agents cannot bring the catalog up to date",
-    remedy: "Open port 8300 of the servers for these agents. Check their certificates, and the tokens of their \
-             services. Their logs have the reason.",
+    remedy: "Their logs have the reason: a token that may not write its service, a blocked port 8300, or an expired \
+             certificate.",
     manual: "docs/use/health-checks.md#results-that-cannot-reach-the-catalog",
     is_logged_elsewhere: false,
 };

@@ -1,11 +1,14 @@
 //! `/v1/health/explain/<service>`: every instance, with the reasons why a query returns it or leaves it out. A Curule
 //! extension. It takes the parameters of `/v1/health/service/<service>`.
 
+use std::time::Duration;
+
 use http::HeaderName;
 use serde::Serialize;
 use server::{ReadMode, ReadOptions};
 use state::catalog::{CheckServiceNode, SERF_HEALTH, ServiceQuery};
 use state::health::{HealthServiceNodes, PASSING, reasons_against};
+use tokio::time::timeout;
 
 use super::http::service_query;
 use crate::Api;
@@ -13,6 +16,10 @@ use crate::http::{Caller, Failure, Filtering, Rendered, Reply, Request, answer_k
 
 /// Set if `?refresh` has reached all agents that it concerns.
 const REFRESHED: HeaderName = HeaderName::from_static("x-curule-refreshed");
+/// The agents are not asked if the servers take longer to name them.
+const LISTING_WAIT: Duration = Duration::from_secs(1);
+/// Silent servers may be the very cause that the caller looks for. An answer from memory comes sooner.
+const SILENCE: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -53,17 +60,23 @@ pub(super) async fn explained(api: &Api, req: &mut Request, caller: &Caller) -> 
     let reply = serve_query(api, req, caller, &options, &everything, key.as_deref(), |rows| {
         Ok(Rendered::json(&rows.iter().map(|row| explain(&query, &filter, row)).collect::<Vec<_>>()))
     });
-    let reply = reply.await?;
+    let reply = tokio::select! {
+        reply = reply => reply?,
+        () = api.cluster.until_silent_for(SILENCE), if options.read.min_index.is_zero() => {
+            return Err(Failure::internal("no server answers this agent; check that it reaches their RPC port"));
+        }
+    };
     Ok(if is_refreshed { reply.with_header(REFRESHED, "true") } else { reply })
 }
 
 /// Returns whether the catalog now has the current output of each failing check that the caller may see.
 async fn refresh_outputs(api: &Api, caller: &Caller, query: &HealthServiceNodes) -> bool {
-    if caller.elsewhere.is_some() || !query.0.peer_name.is_empty() {
+    if caller.elsewhere.is_some() || !query.0.peer_name.is_empty() || api.cluster.is_in_outage() {
         return false;
     }
     let options = ReadOptions { mode: ReadMode::Stale, ..ReadOptions::default() };
-    let Ok(rows) = api.cluster.read(query, &options, &caller.may).await else { return false };
+    let rows = timeout(LISTING_WAIT, api.cluster.read(query, &options, &caller.may)).await;
+    let Some(rows) = rows.ok().and_then(Result::ok).filter(|rows| rows.meta.known_leader) else { return false };
 
     // The servers write `serfHealth`.
     let checks = rows.answer.iter().flat_map(|row| row.checks.iter());

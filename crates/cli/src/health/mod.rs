@@ -1,12 +1,16 @@
 //! `catalog explain`: why clients get an instance of a service, or don't. Consul has no such command.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use go::flags::{Flag, Kind};
 use serde::{Deserialize, Serialize};
 use state::catalog::SERF_HEALTH;
+use tokio::time::timeout;
 
-use crate::client::{CLIENT, Path, Request, SERVER};
+use crate::client::{Answer, CLIENT, Client, Failure, Path, Request, SERVER};
 use crate::text::{columns, indented};
-use crate::{Command, Exit, Invocation};
+use crate::{Command, CommandError, Exit, Invocation};
 
 const QUERY: &[Flag] = &[
     Flag::new(
@@ -32,6 +36,9 @@ pub(crate) const COMMANDS: &[Command] = &[Command {
 /// The exit code if clients get no instance.
 const NONE: i32 = 2;
 const OUTPUT_CHARS_MAX: usize = 200;
+const KNOWN_LEADER: &str = "x-consul-knownleader";
+/// The agent may need a server to resolve the token.
+const OWN_WAIT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -51,6 +58,9 @@ struct Check {
     name: String,
     status: String,
     output: String,
+    #[serde(rename = "ServiceID")]
+    service_id: String,
+    service_name: String,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -79,7 +89,8 @@ struct Instance<'a> {
 
 fn explain(invocation: &mut Invocation<'_>) -> Exit {
     const ERROR_PREFIX: &str = "Error explaining the service";
-    let [service] = invocation.parsed.arguments.as_slice() else {
+    let arguments = invocation.parsed.arguments.clone();
+    let [service] = arguments.as_slice() else {
         return Err("Must name one SERVICE".into());
     };
     let is_json = match invocation.parsed.text("format") {
@@ -87,21 +98,21 @@ fn explain(invocation: &mut Invocation<'_>) -> Exit {
         "json" => true,
         other => return Err(format!("Unknown format: {other}").into()),
     };
-    let mut request =
-        Request::get(Path::to("/v1/health/explain/", service)).with_some("filter", invocation.parsed.text("filter"));
-    if !invocation.parsed.bool("all") {
-        request = request.with("passing", "true");
-    }
-    for tag in invocation.parsed.list("tag") {
-        request = request.with("tag", tag);
-    }
-    if !is_json {
-        request = request.with("refresh", "true");
+
+    let response = ask(invocation, service, is_json)?;
+    let has_leader =
+        response.as_ref().is_ok_and(|it| it.headers.get(KNOWN_LEADER).is_none_or(|known| known != "false"));
+    if !has_leader && !is_json {
+        own_outputs(invocation, service).into_iter().for_each(|line| invocation.io.complain(line));
     }
 
-    let response = invocation.ask(request, ERROR_PREFIX)?;
+    let response = response.map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
     let is_refreshed = response.headers.contains_key("x-curule-refreshed");
     let rows: Vec<Explained> = response.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
+    if !has_leader {
+        invocation.io.complain("There is no leader. This answer may be old, and lacks instances that are new.");
+    }
+
     if is_json {
         let shown = rows.iter().map(|Explained { node, service, returned, reasons, .. }| Instance {
             id: &service.id,
@@ -114,15 +125,51 @@ fn explain(invocation: &mut Invocation<'_>) -> Exit {
         invocation.io.say(indented(&compact, "    "));
     } else if rows.is_empty() {
         invocation.io.complain("No instance of this service is registered, or the token may not see any.");
+        invocation.io.complain("If its agent has stopped, `curule members` lists that host as left.");
         invocation.io.complain("If the servers have refused a registration, the log of that host's agent says so.");
     } else {
         invocation.io.say(table(&rows));
         rows.iter().flat_map(outputs).for_each(|line| invocation.io.complain(line));
-        if !is_refreshed && rows.iter().any(may_have_old_output) {
+        if has_leader && !is_refreshed && rows.iter().any(may_have_old_output) {
             invocation.io.complain("Not all hosts have sent their current outputs, so these can be minutes old.");
         }
     }
     Ok(if rows.iter().any(|row| row.returned) { 0 } else { NONE })
+}
+
+/// If the leader cannot answer, people get what any server knows.
+fn ask(invocation: &mut Invocation<'_>, service: &str, is_json: bool) -> Result<Result<Answer, Failure>, CommandError> {
+    let request = |invocation: &Invocation<'_>, is_stale| {
+        let parsed = &invocation.parsed;
+        let mut request = Request::get(Path::to("/v1/health/explain/", service))
+            .with_some("filter", parsed.text("filter"))
+            .with_if(is_stale, "stale")
+            .with_if(!is_json, "refresh");
+        if !parsed.bool("all") {
+            request = request.with("passing", "true");
+        }
+        parsed.list("tag").iter().fold(request, |request, tag| request.with("tag", tag))
+    };
+
+    let may_fall_back = !is_json && invocation.parsed.given("stale").is_none();
+    match invocation.attempt(request(invocation, invocation.stale()))? {
+        Err(Failure::Status { code: 500, .. }) if may_fall_back => invocation.attempt(request(invocation, true)),
+        answer => Ok(answer),
+    }
+}
+
+/// What the failing checks of the service say at this agent. The catalog may not have that yet.
+fn own_outputs(invocation: &mut Invocation<'_>, service: &str) -> Vec<String> {
+    if invocation.parsed.given("datacenter").is_some() {
+        return Vec::new();
+    }
+    let asking = async |client: Client| timeout(OWN_WAIT, client.ask(Request::get("/v1/agent/checks"))).await;
+    let Ok(Ok(Ok(answer))) = invocation.block_on(asking) else { return Vec::new() };
+
+    let checks: BTreeMap<String, Check> = answer.json().unwrap_or_default();
+    let failing =
+        checks.values().filter(|own| own.status != "passing" && own.service_name.eq_ignore_ascii_case(service));
+    failing.map(|own| format!("At this agent, {}", says(&own.service_id, own))).collect()
 }
 
 /// The catalog gets a new output only after `check_update_interval`, unless its agent is asked.
@@ -134,10 +181,12 @@ fn may_have_old_output(row: &Explained) -> bool {
 /// What the failing checks of an instance say. It goes to the error output, because scripts may read the table.
 fn outputs(row: &Explained) -> impl Iterator<Item = String> {
     let failing = row.checks.iter().flatten().filter(|check| check.status != "passing" && !check.output.is_empty());
-    failing.map(|check| {
-        let start: String = check.output.trim().chars().take(OUTPUT_CHARS_MAX).collect();
-        format!("{}: {} says {}", row.service.id, go::quote(&check.name), go::quote(&start))
-    })
+    failing.map(|check| says(&row.service.id, check))
+}
+
+fn says(instance: &str, check: &Check) -> String {
+    let start: String = check.output.trim().chars().take(OUTPUT_CHARS_MAX).collect();
+    format!("{instance}: {} says {}", go::quote(&check.name), go::quote(&start))
 }
 
 fn table(rows: &[Explained]) -> String {
@@ -182,9 +231,9 @@ mod tests {
         assert_eq!(
             agent.lines(),
             [
-                "GET /v1/health/explain/web%2Fx?passing=true&refresh=true&tag=v2",
+                "GET /v1/health/explain/web%2Fx?passing=true&refresh=&tag=v2",
                 "GET /v1/health/explain/web?tag=v3",
-                "GET /v1/health/explain/web?passing=true&refresh=true",
+                "GET /v1/health/explain/web?passing=true&refresh=",
             ]
         );
         assert_eq!(agent.run(&["catalog", "explain", "-format=x", "web"]).err, "Unknown format: x\n");

@@ -10,6 +10,7 @@ use wire::time::GoTime;
 use crate::cluster_acl::ROOT;
 use crate::fixture::Fixture;
 use crate::harness::{Home, Process, wait_until};
+use crate::servers_away::freeze;
 
 const QUERIES: [&str; 6] =
     ["", "?passing", "?tag=v2", "?tag=v1&tag=v2", "?passing&node-meta=rack:1", "?filter=Service.Port==81"];
@@ -136,4 +137,43 @@ fn the_command_shows_the_current_outputs_of_all_hosts() {
 
     hosts[2].signal(Signal::SIGSTOP);
     assert!(explain().ends_with("these can be minutes old.\n"));
+}
+
+#[test]
+fn the_command_says_what_is_known_without_a_leader() {
+    let mut members =
+        Fixture::servers(3).clients(1).config(r#"performance { rpc_hold_timeout = "1s" }"#).start_for_faults();
+    let (_home, client) = members.remove(3);
+    client
+        .put_json("/v1/agent/service/register", &json!({"Name": "web", "Check": {"Name": "db", "TTL": "1h"}}))
+        .status(200);
+    let explain = |agent: &Process, flags: &[&str]| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_curule"));
+        command.args(["catalog", "explain", &format!("-http-addr={}", agent.http)]).args(flags).arg("web");
+        let output = command.output().unwrap();
+        (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
+    };
+
+    let (_home, survivor) = members.remove(0);
+    wait_until("the survivor has the instance", || explain(&survivor, &["-stale"]).0 == Some(2));
+    let _homes: Vec<_> = members.into_iter().map(|(home, server)| (home, server.crash())).collect();
+    wait_until("there is no leader", || survivor.get("/v1/status/leader").json() == "");
+    client.put("/v1/agent/check/fail/service:web?note=down", "").status(200);
+
+    let no_leader = "There is no leader. This answer may be old, and lacks instances that are new.\n";
+    assert_eq!(explain(&survivor, &[]), (Some(2), no_leader.to_owned()));
+    assert_eq!(explain(&survivor, &["-stale", "-format=json"]), (Some(2), no_leader.to_owned()));
+
+    let own = "At this agent, web: \"db\" says \"down\"\n";
+    assert!(explain(&client, &[]).1.starts_with(&format!("{own}{no_leader}")));
+}
+
+#[test]
+fn an_explanation_does_not_wait_for_silent_servers() {
+    let cluster = Fixture::servers(1).clients(1).config("gossip_lan { suspicion_mult = 5000 }").start();
+    let server = &cluster.servers[0].1;
+
+    freeze(server);
+    cluster.clients[0].1.get("/v1/health/explain/web?refresh").status(500).contains("no server answers this agent");
+    server.signal(Signal::SIGCONT);
 }

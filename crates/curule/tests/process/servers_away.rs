@@ -128,7 +128,7 @@ fn is_stopped(process: &Process) -> bool {
     })
 }
 
-fn freeze(server: &Process) {
+pub(crate) fn freeze(server: &Process) {
     server.signal(Signal::SIGSTOP);
     wait_until("every thread of the server has stopped", || is_stopped(server));
 }

@@ -61,6 +61,18 @@ impl Route {
             }
         }
     }
+
+    /// Returns when no server has sent this client agent a byte for this long. A call that waits keeps pinging its server.
+    pub async fn until_silent_for(&self, silence: Duration) {
+        let Some(servers) = self.servers() else { return pending().await };
+        let mut since = Instant::now();
+
+        while since.elapsed() < silence {
+            sleep_until(since + silence).await;
+            let heard = servers.addresses(|_| true).into_iter().filter_map(|server| self.client.pool.heard_at(server));
+            since = heard.fold(since, Instant::max);
+        }
+    }
 }
 
 impl Servers {
