@@ -157,6 +157,12 @@ impl Answers {
         }
     }
 
+    pub(crate) fn stop_all_following(&mut self) {
+        while let Some((_, follower)) = self.busy.followers.pop_lru() {
+            self.cancel(follower.fetch);
+        }
+    }
+
     /// The server has declined to follow the answer, and would do so again.
     pub(crate) fn rest(&mut self, key: Digest) {
         self.stop_following(key);

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lru::LruCache;
+use state::health::HealthFilter;
 use state::{Index, ReadMode};
 
 use crate::calls::Owner;
@@ -15,7 +16,7 @@ use crate::kept::Kept;
 use crate::reader::Event;
 use crate::store::Class;
 use crate::timers::Timer;
-use crate::{Answers, Digest, Failure, Found, Note, Question, ReadId, Serial};
+use crate::{Answers, Digest, Failure, Found, Note, Question, ReadId, Serial, Shape};
 
 /// An entry expires this long after it was last read.
 const TTL: Duration = Duration::from_secs(3 * 24 * 60 * 60);
@@ -204,6 +205,18 @@ impl Answers {
         let question = Arc::clone(question);
         let fetch = self.fetch(Owner::Cache(key), &question, mode, blocking);
         self.cache.all.peek_mut(&key).into_iter().for_each(|own| own.progress.fetch = Some(fetch));
+    }
+
+    /// Replaces the waiting calls whose answers leave out failing instances.
+    pub(crate) fn restart_filtered_refreshes(&mut self) {
+        let is_filtered = |own: &Subscription| matches!(&own.question.shape, Shape::Instances(query) if query.health_filter_type != HealthFilter::All);
+        let filtered = self.cache.all.iter().filter(|(_, own)| is_filtered(own));
+        let fetches: Vec<_> = filtered.filter_map(|(key, own)| Some((*key, own.progress.fetch?))).collect();
+
+        for (key, fetch) in fetches {
+            self.cancel(fetch);
+            self.timers.set(Timer::Refresh(key), self.now.time);
+        }
     }
 
     pub(crate) fn take_refresh(&mut self, key: Digest, result: Result<Found, Failure>) {

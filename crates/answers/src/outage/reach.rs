@@ -208,6 +208,12 @@ impl Answers {
             Arc::make_mut(&mut self.outage.sightings).doubt(self.now.time + PATIENCE);
         }
 
+        // If only our packets are lost, a waiting call may still bring a list without an instance that then recovers.
+        if reach == Reach::Lost {
+            self.stop_all_following();
+            self.restart_filtered_refreshes();
+        }
+
         if was_down && !self.is_down() {
             self.outage.unsettled_until = self.now.time + SETTLING;
         }

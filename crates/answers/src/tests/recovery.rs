@@ -8,7 +8,7 @@ use state::health::{CRITICAL, HealthCheck, HealthFilter, PASSING};
 use state::{Index, QueryMeta, ReadMode};
 use wire::msgpack;
 
-use super::{Rig, read};
+use super::{Rig, cached, read};
 use crate::chunks::Chunked;
 use crate::outage::report::{Health, Report};
 use crate::outage::{Heard, Member, Peers, Presence};
@@ -127,4 +127,19 @@ fn a_reply_that_comes_after_the_corrections_is_still_filtered() {
 
     rig.serve(CRITICAL, PASSING);
     assert_eq!(rig.listed(), 0);
+}
+
+#[test]
+fn a_call_from_before_an_outage_does_not_replace_a_filtered_answer() {
+    let mut rig = Rig::new(1 << 20, 10);
+    let question = Arc::new(question(HealthFilter::OnlyPassing));
+    (0..5).for_each(|_| drop(rig.ask(Read { question: Arc::clone(&question), ..read("", 0) })));
+    rig.ask(Read { question, ..cached("web", 1) });
+    let before: Vec<_> = rig.calls.iter().map(|call| call.serial).collect();
+    assert_eq!(before.len(), 2, "the busy name and the cache wait for a change");
+
+    rig.handle(Input::Probed { heard: Heard::Nothing, outrun: None });
+    rig.pass(1);
+    let is_new: Vec<_> = rig.calls.iter().map(|call| !before.contains(&call.serial)).collect();
+    assert_eq!(is_new, [true]);
 }
