@@ -155,14 +155,8 @@ impl World {
     /// The loop of one agent.
     fn call(&mut self, agent: usize, patience: Patience, began: Duration) -> Ended {
         let is_repeatable = !self.outcome.is_write || self.bug == Some(Bug::RepeatableWrite);
-        let mut router = Router::new(Plan {
-            needs_leader: true,
-            is_repeatable,
-            hold: HOLD,
-            blocks: Duration::ZERO,
-            patience,
-            stays_with_last_server: true,
-        });
+        let mut router =
+            Router::new(Plan { needs_leader: true, is_repeatable, hold: HOLD, blocks: Duration::ZERO, patience });
         let (mut now, mut has_failed) = (began, false);
         while self.steps <= STEPS_MAX {
             self.steps += 1;
@@ -213,8 +207,7 @@ impl World {
     /// Waits for a response until it arrives, the call times out, or the router gives up on the server.
     fn attempt(&mut self, agent: usize, router: &Router, server: usize, sent: Duration) -> Ended {
         let (result, arrives) = self.deliver(server, sent + LATENCY);
-        let is_lost =
-            |at| self.view(agent, at, |view| router.is_lost(view, address(server)) && router.grace(view).is_zero());
+        let is_lost = |at| self.view(agent, at, |view| router.is_lost(view, address(server)));
         let timeout = sent + CALL_TIMEOUT;
         let looks = (0..).map(|look| sent + router.least_wait() + LOOK_INTERVAL * look);
         if let Some(lost) = looks.take_while(|at| *at < arrives.min(timeout)).find(|at| is_lost(*at)) {

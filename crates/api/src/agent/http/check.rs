@@ -12,7 +12,7 @@ use state::health::HealthCheck;
 
 use super::apply;
 use crate::Api;
-use crate::http::{Caller, Facts, Failure, Filtering, Guard, Reply, Request, Route, decode};
+use crate::http::{Caller, Decides, Facts, Failure, Filtering, Guard, Reply, Request, Route, decode};
 
 pub(super) fn routes() -> Vec<Route> {
     let one = Guard::Handler("service:write on the check's service, or node:write");
@@ -115,7 +115,21 @@ async fn heartbeat(
 ) -> Result<Reply, Failure> {
     let id = req.rest(prefix).to_owned();
     let output = req.param("note").unwrap_or("").to_owned();
-    apply(api, caller, Change::Heartbeat { id, status, output, uses_default_token: caller.token.is_empty() }).await
+    report(api, caller, id, status, output).await
+}
+
+/// The caller's token was resolved without waiting for lost servers. If that is not enough, it waits like other requests.
+async fn report(api: &Api, caller: &Caller, id: String, status: Status, output: String) -> Result<Reply, Failure> {
+    let change = |id, output| Change::Heartbeat { id, status, output, uses_default_token: caller.token.is_empty() };
+
+    match api.agent.change(change(id.clone(), output.clone()), &caller.may).await {
+        Ok(()) => Ok(Reply::empty()),
+        Err(error) if error.lacks_permission() => {
+            let caller = api.resolve(&caller.token, Decides::Here).await?;
+            apply(api, &caller, change(id, output)).await
+        }
+        Err(error) => Err(error.into()),
+    }
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -134,5 +148,5 @@ async fn update(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, 
         .ok_or_else(|| Failure::bad_request(format!("Invalid check status: '{}'", update.status)))?;
 
     let output = update.output;
-    apply(api, caller, Change::Heartbeat { id, status, output, uses_default_token: caller.token.is_empty() }).await
+    report(api, caller, id, status, output).await
 }
