@@ -2,7 +2,7 @@
 //! the router gives up.
 //!
 //! Invariants: a server executes a request only with permissions that it has resolved itself. An attempt at another
-//! server ends when the router considers that server lost.
+//! server ends when the router considers that server lost. At a client agent, another server must answer too.
 //!
 //! Not here: the decisions (`router.rs`), and the feature level, which `Server::write` checks for every command.
 
@@ -18,7 +18,7 @@ use metrics::counter;
 use net::rpc::{Sent, WriteKind};
 use server::ReadMode;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::handle::{Caller, Role};
 use super::router::{Patience, Plan, Router, Step, Target, View, blames_server};
@@ -32,6 +32,7 @@ pub(crate) static REQUESTS: LazyLock<metrics::Counter> = LazyLock::new(|| counte
 /// How late the answer to a [quiet](Route::quiet) blocking query may be before another server is asked.
 const OVERDUE: Duration = Duration::from_secs(3);
 const LISTENING_TIMEOUT: Duration = Duration::from_secs(1);
+const PING_PAUSE: Duration = Duration::from_millis(100);
 
 /// A request, as far as its route is concerned.
 #[derive(Clone, Copy)]
@@ -172,11 +173,14 @@ impl Route {
             Caller::Agent | Caller::Task => Patience::Full,
         };
         let (needs_leader, is_repeatable) = (spec.needs_leader(mode), spec.is_repeatable);
-        // Prompt and urgent callers have a fallback. That of a token lookup is a refusal, so it is worth the wait.
-        let has_fallback = self.is_urgent || self.is_prompt && !self.is_token_lookup;
-        let stays_with_last_server = self.servers().is_some() && !has_fallback;
+        Plan { needs_leader, is_repeatable, hold: self.client.hold, blocks, patience }
+    }
 
-        Plan { needs_leader, is_repeatable, hold: self.client.hold, blocks, patience, stays_with_last_server }
+    /// The servers of a client agent, if its calls leave a lost server only for one that answers. Prompt and urgent
+    /// callers have a fallback. That of a token lookup is a refusal, so it is worth the wait.
+    fn staying(&self) -> Option<&Servers> {
+        let has_fallback = self.is_urgent || self.is_prompt && !self.is_token_lookup;
+        self.servers().filter(|_| !has_fallback)
     }
 
     /// The server in this process, if it relays this method to Consul now.
@@ -278,15 +282,20 @@ impl Path<'_> {
 
         let given_up = async {
             tokio::select! {
-                () = self.lost(router, address, route.is_quiet) => {}
+                () = self.lost(router, address, route) => {}
                 Some(()) = OptionFuture::from(silence) => {}
                 Some(()) = OptionFuture::from(deposed) => {}
             }
 
             let may_arrive_late = route.is_urgent && sent.as_ref().is_some_and(Sent::may_have_happened);
-            // Giving it up resets the session, on which other calls may still wait for the last server.
+            // Giving it up resets the session, on which other calls may stay.
             if let Some(servers) = own.filter(|_| may_arrive_late) {
-                Box::pin(servers.any()).await;
+                let is_known = || servers.addresses(|_| true).contains(&address);
+                tokio::select! {
+                    biased;
+                    () = until(servers.changes(), is_known) => {}
+                    () = Box::pin(servers.until_other_answers(&route.client, address)) => {}
+                }
             }
             if may_arrive_late && route.client.versions.lacks_fence(address) {
                 Box::pin(until_closed(&route.client, address)).await;
@@ -326,9 +335,21 @@ impl Path<'_> {
         address: SocketAddr,
         route: &Route,
     ) -> Result<(), Error> {
+        // The keep-alive ends a silent session.
+        let may_thaw = || route.staying().is_some() && route.client.pool.silence(address).is_some();
+        let pinging = async {
+            while !pings.ping(&route.client, address).await {
+                if !may_thaw() {
+                    return false;
+                }
+                sleep(PING_PAUSE).await;
+            }
+            true
+        };
+
         let answers = tokio::select! {
-            answers = pings.ping(&route.client, address) => answers,
-            () = self.until_lost(router, address, false) => false,
+            answers = pinging => answers,
+            () = self.until_lost(router, address, route) => false,
         };
         if answers { Ok(()) } else { Err(silent(address)) }
     }
@@ -347,15 +368,15 @@ impl Path<'_> {
     }
 
     /// Returns when the attempt at this server is to be abandoned.
-    async fn lost(&self, router: &Router, address: SocketAddr, is_quiet: bool) {
+    async fn lost(&self, router: &Router, address: SocketAddr, route: &Route) {
         if !router.least_wait().is_zero() {
             Box::pin(sleep(router.least_wait())).await;
         }
-        self.until_lost(router, address, is_quiet).await;
+        self.until_lost(router, address, route).await;
     }
 
-    async fn until_lost(&self, router: &Router, address: SocketAddr, is_quiet: bool) {
-        let expected = if is_quiet { router.longest_block() } else { Duration::ZERO };
+    async fn until_lost(&self, router: &Router, address: SocketAddr, route: &Route) {
+        let expected = if route.is_quiet { router.longest_block() } else { Duration::ZERO };
         let is_lost = || self.view(|view| router.is_lost(view, address));
         match self {
             Path::Server(server) => tokio::select! {
@@ -364,9 +385,7 @@ impl Path<'_> {
             },
             Path::Client(servers) => loop {
                 until(servers.changes(), is_lost).await;
-
-                let grace = self.view(|view| router.grace(view));
-                if grace.is_zero() || Box::pin(timeout(grace, servers.any())).await.is_err() {
+                if route.staying().is_none() || Box::pin(must_leave(servers, router, address, &route.client)).await {
                     return;
                 }
             },
@@ -385,6 +404,18 @@ impl Path<'_> {
         if !self.view(|view| router.has_alternative(view, address)) {
             std::future::pending().await
         }
+    }
+}
+
+/// Waits at a lost server. Returns `false` if that one is back.
+async fn must_leave(servers: &Servers, router: &Router, address: SocketAddr, client: &RpcClient) -> bool {
+    let is_back = || servers.with(|servers| !router.is_lost(View::Client(servers), address));
+    let out_of_reach = router.grace().map(|grace| servers.until_out_of_reach(client, address, grace));
+
+    tokio::select! {
+        () = until(servers.changes(), is_back) => false,
+        () = servers.until_other_answers(client, address) => true,
+        Some(()) = OptionFuture::from(out_of_reach) => true,
     }
 }
 

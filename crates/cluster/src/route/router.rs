@@ -6,7 +6,6 @@
 //! - A call that may have been executed is sent again only if its method is repeatable.
 //! - A call tries each server at most once between two pauses, and never pauses past its deadline.
 //! - A call waits for an election, but not for servers that cannot be reached.
-//! - A server that gossip has given up may only be frozen. If a client agent has no other one, a running call stays.
 //!
 //! Not here: sending (`call.rs`), and the order of the servers (`servers`).
 
@@ -28,6 +27,7 @@ const RESTART_PART: u32 = 16;
 /// has time to answer.
 const WRITE_WAIT_MIN: Duration = Duration::from_secs(11);
 /// The holder of a lock watches its key. If it is cut off, that query must fail before the lock delay of 15 s has passed.
+/// A frozen server ends no session, so the query may stay there.
 const WATCH_GRACE: Duration = Duration::from_secs(7);
 
 /// What the router knows about a call.
@@ -40,8 +40,6 @@ pub struct Plan {
     /// How long a query may block. An election during that time does not fail it.
     pub blocks: Duration,
     pub patience: Patience,
-    /// See [`Router::grace`].
-    pub stays_with_last_server: bool,
 }
 
 /// How hard a call tries.
@@ -214,14 +212,10 @@ impl Router {
         })
     }
 
-    /// How long an attempt at a lost server goes on, unless the agent learns of a server. The call's timeout still applies.
-    #[must_use]
-    pub fn grace(&self, view: View<'_>) -> Duration {
-        match view {
-            View::Client([]) if self.plan.stays_with_last_server && self.plan.blocks.is_zero() => Duration::MAX,
-            View::Client([]) if self.plan.stays_with_last_server => WATCH_GRACE,
-            _ => Duration::ZERO,
-        }
+    /// How long an attempt stays at a lost server whose port is silent too. `None` if only the call's timeout applies.
+    pub(crate) fn grace(&self) -> Option<Duration> {
+        let grace = if self.tried.is_empty() { WATCH_GRACE } else { Duration::ZERO };
+        (!self.plan.blocks.is_zero()).then_some(grace)
     }
 
     /// Whether a healthy server other than this one has not been tried.

@@ -1,12 +1,15 @@
 //! A client agent whose servers are down: it answers `?cached` and DNS from its cache, refuses everything else at once,
 //! and uses a server as soon as it is back.
 
+use std::time::Duration;
+
 use conformance::{Agent, Answer, free_port, json};
 use nix::sys::signal::Signal;
 
 use crate::cluster_acl::{ROOT, token};
-use crate::fixture::{Fixture, RECOVERY, client};
+use crate::fixture::{FAST, Fixture, RECOVERY, client, client_home, server_home, settle};
 use crate::harness::{Home, Process, WAIT_TIMEOUT, wait_until};
+use crate::netns::in_own_network;
 
 /// With this, a call that waits for a server does not end, and its test fails.
 const NO_HURRY: &str = r#"performance { rpc_hold_timeout = "1h" }"#;
@@ -133,20 +136,19 @@ pub(crate) fn freeze(server: &Process) {
     wait_until("every thread of the server has stopped", || is_stopped(server));
 }
 
-fn has_lost_server(client: &Agent) -> bool {
+fn has_lost_servers(client: &Agent) -> bool {
     let own = client.get("/v1/agent/self").header("X-Consul-Token", RECOVERY).json();
     own["Stats"]["consul"]["known_servers"] == "0"
 }
 
 #[test]
 fn a_server_that_is_frozen_holds_nobody_up_for_long() {
-    let gossip = r#"gossip_lan { probe_interval = "400ms", probe_timeout = "200ms" }"#;
-    let config = format!(r#"{NO_HURRY} {gossip} limits {{ rpc_client_timeout = "5s" }}"#);
+    let config = format!(r#"{NO_HURRY} limits {{ rpc_client_timeout = "5s" }}"#);
     let (_home, server, (_client_home, client)) = pair(&config);
     let index = client.get("/v1/catalog/nodes").status(200).index();
     std::thread::scope(|scope| {
         // One query that already waits for the server, and a new one.
-        let watch = scope.spawn(|| client.get(format!("/v1/catalog/nodes?index={}&wait=10m", index + 100)).send().code);
+        let watch = scope.spawn(|| client.get(format!("/v1/catalog/nodes?index={}&wait=3s", index + 100)).send().code);
         freeze(&server);
         assert_eq!(client.get("/v1/kv/a").send().code, 500);
         assert_eq!(watch.join().expect("the watch was answered"), 500);
@@ -154,45 +156,68 @@ fn a_server_that_is_frozen_holds_nobody_up_for_long() {
 }
 
 #[test]
-fn running_requests_outlast_a_pause_of_the_only_server() {
-    let cluster = Fixture::servers(1).clients(1).acls().start();
-    let server = &cluster.servers[0].1;
-    let client = &cluster.clients[0].1;
-    let unseen = token(server, "web", r#"service "web" { policy = "write" }"#);
-    client.put("/v1/kv/a", "1").header("X-Consul-Token", ROOT).status(200);
+fn a_watch_fails_soon_if_its_agent_is_cut_off() {
+    in_own_network("servers_away::a_watch_fails_soon_if_its_agent_is_cut_off", |net| {
+        let [near, far] = [1, 2].map(|number| net.node(number));
+        let server_home = near.houses(server_home("s1", FAST, &["-bootstrap-expect=1"]));
+        let server = server_home.start();
+        let client_home = far.houses(client_home("c1", FAST, &[]).flag(format!("-retry-join={}", near.address())));
+        let client = client_home.start_alone();
+        settle([&server, &client].into_iter());
 
-    let requests = [
-        client.get("/v1/health/service/unseen").header("X-Consul-Token", ROOT),
-        client.get("/v1/kv/a?index=1000000&wait=1s").header("X-Consul-Token", ROOT),
-        client.put_json("/v1/agent/service/register", &json!({"Name": "web"})).header("X-Consul-Token", &unseen),
-    ];
-    freeze(server);
-
-    let codes = std::thread::scope(|scope| {
-        let running = requests.map(|request| scope.spawn(|| request.patience(3 * WAIT_TIMEOUT).send().code));
-        wait_until("gossip gives the server up", || has_lost_server(client));
-
-        server.signal(Signal::SIGCONT);
-        running.map(|request| request.join().expect("it was answered"))
+        // The connection would last for 40 s, which is longer than this call waits.
+        far.cut();
+        client.get("/v1/kv/lock?index=1000000").status(500);
     });
-    assert_eq!(codes, [200; 3]);
 }
 
 #[test]
-fn a_write_of_the_agent_does_not_reset_the_connection_to_the_only_server() {
+fn running_requests_outlast_a_pause_of_all_servers() {
+    let gossip = r#"gossip_lan { probe_interval = "400ms", probe_timeout = "200ms" }"#;
+    let members = Fixture::servers(3).clients(1).acls().config(gossip).start_all();
+    let (servers, client) = (&members[..3], &members[3].1);
+    let put = |path, body, token| client.put(path, body).header("X-Consul-Token", token);
+    let get = |path| client.get(path).header("X-Consul-Token", ROOT);
+
+    let unseen = token(&servers[0].1, "db", r#"service "db" { policy = "write" }"#);
+    put("/v1/agent/service/register", r#"{"Name": "db", "Check": {"TTL": "1h"}}"#, ROOT).status(200);
+    put("/v1/kv/a", "1", ROOT).status(200);
+
+    servers.iter().for_each(|(_, server)| freeze(server));
+    let requests = [
+        get("/v1/health/service/unseen?stale"),
+        get("/v1/kv/a?stale&index=1000000&wait=1s"),
+        put("/v1/agent/check/warn/service:db", "", ROOT),
+        put("/v1/agent/check/pass/service:db", "", &unseen),
+        put("/v1/agent/service/register", r#"{"Name": "db", "ID": "db-2"}"#, &unseen),
+    ];
+
+    let codes = std::thread::scope(|scope| {
+        let running = requests.map(|request| scope.spawn(|| request.patience(3 * WAIT_TIMEOUT).send().code));
+        // The agent's own write would be given up after 11 s, and a watch 7 s after its server.
+        std::thread::sleep(Duration::from_secs(14));
+        wait_until("gossip gives the servers up", || has_lost_servers(client));
+
+        servers.iter().for_each(|(_, server)| server.signal(Signal::SIGCONT));
+        running.map(|request| request.join().expect("it was answered"))
+    });
+    assert_eq!(codes, [200; 5]);
+}
+
+#[test]
+fn writes_outlast_a_pause_of_the_only_server() {
     let (_home, server, (_client_home, client)) = pair("");
-    client.put("/v1/agent/check/register", r#"{"Name": "a", "TTL": "1h"}"#).status(200);
     freeze(&server);
 
+    let put = |key| client.put(format!("/v1/kv/{key}"), "v").patience(3 * WAIT_TIMEOUT).expect(200, "true");
     std::thread::scope(|scope| {
-        let read = scope.spawn(|| client.get("/v1/catalog/nodes").patience(3 * WAIT_TIMEOUT).send().code);
-        client.put("/v1/agent/check/pass/a", "").status(200);
-        wait_until("gossip gives the server up", || has_lost_server(&client));
+        // The first one is sent. The second one waits for a ping, which times out after 10 s.
+        scope.spawn(|| put("first"));
+        std::thread::sleep(Duration::from_secs(1));
+        scope.spawn(|| put("second"));
 
-        // The request has waited 7 s for the catalog. A write at a lost server is given up after 11 s.
-        std::thread::sleep(std::time::Duration::from_secs(6));
+        std::thread::sleep(Duration::from_secs(12));
         server.signal(Signal::SIGCONT);
-        assert_eq!(read.join().expect("it was answered"), 200);
     });
 }
 

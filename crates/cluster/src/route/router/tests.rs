@@ -8,17 +8,11 @@ use crate::Error;
 use crate::rpc::limits::Exceeded;
 
 const HOLD: Duration = Duration::from_secs(7);
-const WRITE: Plan = Plan {
-    needs_leader: true,
-    is_repeatable: false,
-    hold: HOLD,
-    blocks: Duration::ZERO,
-    patience: Patience::Full,
-    stays_with_last_server: true,
-};
+const WRITE: Plan =
+    Plan { needs_leader: true, is_repeatable: false, hold: HOLD, blocks: Duration::ZERO, patience: Patience::Full };
 const READ: Plan = Plan { is_repeatable: true, ..WRITE };
 const WATCH: Plan = Plan { blocks: Duration::from_secs(300), ..READ };
-const PROMPT: Plan = Plan { patience: Patience::None, stays_with_last_server: false, ..READ };
+const PROMPT: Plan = Plan { patience: Patience::None, ..READ };
 
 fn address(name: char) -> SocketAddr {
     SocketAddr::from((Ipv4Addr::LOCALHOST, name.to_ascii_lowercase() as u16))
@@ -171,13 +165,12 @@ fn a_silent_server_is_left_only_for_a_better_one() {
 }
 
 #[test]
-fn a_call_stays_with_a_lost_server_only_if_there_is_no_other() {
-    let grace = |view| [READ, WRITE, WATCH, PROMPT].map(|plan| Router::new(plan).grace(view).as_secs());
-    let other = servers("b");
+fn a_watch_waits_only_once_for_a_server_that_is_out_of_reach() {
+    let mut watch = Router::new(WATCH);
+    assert_eq!([Router::new(READ).grace(), watch.grace()], [None, Some(Duration::from_secs(7))]);
 
-    assert_eq!(grace(View::Client(&[])), [u64::MAX, u64::MAX, 7, 0]);
-    assert_eq!(grace(View::Client(&other)), [0; 4]);
-    assert_eq!(grace(View::Datacenter(&[])), [0; 4]);
+    watch.failed(Target::There(address('a')), Error::abandoned(), HOLD);
+    assert_eq!(watch.grace(), Some(Duration::ZERO));
 }
 
 #[test]

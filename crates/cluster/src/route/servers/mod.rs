@@ -2,6 +2,7 @@
 //!
 //! A client agent has one such list. A server has one for each other datacenter (`datacenters.rs`).
 
+mod alternative;
 mod cut_off;
 mod datacenters;
 mod deposed;
@@ -53,6 +54,7 @@ struct List {
     cut_off: tokio::sync::Mutex<Option<cut_off::Round>>,
     election: watch::Sender<Option<Election>>,
     pings: Pings,
+    alternative: alternative::Probes,
     vetter: Vetter,
     /// The side that gossip shows for these servers.
     side: parking_lot::Mutex<Option<u64>>,
@@ -68,6 +70,7 @@ impl Default for Servers {
             cut_off: tokio::sync::Mutex::default(),
             election: watch::Sender::new(None),
             pings: Pings::default(),
+            alternative: alternative::Probes::default(),
             vetter: Vetter::default(),
             side: parking_lot::Mutex::default(),
         }))
