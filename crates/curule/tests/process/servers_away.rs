@@ -187,21 +187,20 @@ fn running_requests_outlast_a_pause_of_all_servers() {
     let requests = [
         get("/v1/health/service/unseen?stale"),
         get("/v1/kv/a?stale&index=1000000&wait=1s"),
-        put("/v1/agent/check/warn/service:db", "", ROOT),
         put("/v1/agent/check/pass/service:db", "", &unseen),
         put("/v1/agent/service/register", r#"{"Name": "db", "ID": "db-2"}"#, &unseen),
     ];
 
     let codes = std::thread::scope(|scope| {
         let running = requests.map(|request| scope.spawn(|| request.patience(3 * WAIT_TIMEOUT).send().code));
-        // The agent's own write would be given up after 11 s, and a watch 7 s after its server.
-        std::thread::sleep(Duration::from_secs(14));
         wait_until("gossip gives the servers up", || has_lost_servers(client));
+        // If their ports were silent, the watch would end after 7 s.
+        std::thread::sleep(Duration::from_secs(9));
 
         servers.iter().for_each(|(_, server)| server.signal(Signal::SIGCONT));
         running.map(|request| request.join().expect("it was answered"))
     });
-    assert_eq!(codes, [200; 5]);
+    assert_eq!(codes, [200; 4]);
 }
 
 #[test]
@@ -218,6 +217,24 @@ fn writes_outlast_a_pause_of_the_only_server() {
 
         std::thread::sleep(Duration::from_secs(12));
         server.signal(Signal::SIGCONT);
+    });
+}
+
+#[test]
+fn a_write_of_the_agent_does_not_reset_the_connection_to_the_only_server() {
+    let (_home, server, (_client_home, client)) = pair("");
+    client.put("/v1/agent/check/register", r#"{"Name": "a", "TTL": "1h"}"#).status(200);
+    freeze(&server);
+
+    std::thread::scope(|scope| {
+        let read = scope.spawn(|| client.get("/v1/catalog/nodes").patience(3 * WAIT_TIMEOUT).send().code);
+        client.put("/v1/agent/check/pass/a", "").status(200);
+        wait_until("gossip gives the server up", || has_lost_servers(&client));
+
+        // The request has waited 7 s for the catalog. A write at a lost server is given up after 11 s.
+        std::thread::sleep(Duration::from_secs(6));
+        server.signal(Signal::SIGCONT);
+        assert_eq!(read.join().expect("it was answered"), 200);
     });
 }
 
