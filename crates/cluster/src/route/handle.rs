@@ -35,7 +35,7 @@ pub struct Route {
     pub(crate) is_quiet: bool,
     /// Calls leave a silent server after a second.
     pub(crate) is_urgent: bool,
-    /// Even a prompt call stays with the last server.
+    /// Even a prompt call leaves a lost server only for one that answers.
     pub(crate) is_token_lookup: bool,
 }
 

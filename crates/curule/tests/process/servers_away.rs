@@ -6,7 +6,7 @@ use std::time::Duration;
 use conformance::{Agent, Answer, free_port, json};
 use nix::sys::signal::Signal;
 
-use crate::cluster_acl::{ROOT, token};
+use crate::cluster_acl::{ACL, ROOT, token};
 use crate::fixture::{FAST, Fixture, RECOVERY, client, client_home, server_home, settle};
 use crate::harness::{Home, Process, WAIT_TIMEOUT, wait_until};
 use crate::netns::in_own_network;
@@ -173,9 +173,12 @@ fn a_watch_fails_soon_if_its_agent_is_cut_off() {
 
 #[test]
 fn running_requests_outlast_a_pause_of_all_servers() {
-    let gossip = r#"gossip_lan { probe_interval = "400ms", probe_timeout = "200ms" }"#;
-    let members = Fixture::servers(3).clients(1).acls().config(gossip).start_all();
-    let (servers, client) = (&members[..3], &members[3].1);
+    let servers = Fixture::servers(3).acls().start_all();
+    // It must give them up long before the keep-alive ends its connection.
+    let gossip = r#"gossip_lan { probe_interval = "400ms", probe_timeout = "200ms", suspicion_mult = 2 }"#;
+    let (_home, client) = &client("c1", &format!("{ACL} {gossip}"), &servers);
+    settle(servers.iter().map(|(_, server)| server).chain([client]));
+
     let put = |path, body, token| client.put(path, body).header("X-Consul-Token", token);
     let get = |path| client.get(path).header("X-Consul-Token", ROOT);
 
