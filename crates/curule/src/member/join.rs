@@ -92,7 +92,7 @@ fn require_same_host(ticket: &Ticket, grant: &Grant) -> Result<(), String> {
     let server = if grant.is_server { " -server" } else { "" };
     Err(format!(
         "this host is the {} {name:?} already, and the invitation is for {other}. To change what its programs may do, \
-         invite it with{server} -node={name} -replace",
+         invite it with{server} -node={name} -replace. For another role or name, expel it and empty its data directory",
         role(grant.is_server)
     ))
 }

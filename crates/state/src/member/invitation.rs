@@ -122,6 +122,14 @@ impl Invitation {
                 terms.node
             )));
         }
+        // The cluster would lose a voter unnoticed.
+        if terms.replace && !terms.server && state.members().any(|own| own.is_server && own.is_called(&terms.node)) {
+            return Err(Error::invalid(format!(
+                "{:?} is a server, so add -server. To make it a client agent, expel it first",
+                terms.node
+            )));
+        }
+
         Ok(Invitation {
             id: key_id(id),
             hash: hash_of(secret),
