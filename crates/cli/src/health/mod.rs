@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures_util::future::try_join;
 use go::flags::{Flag, Kind};
 use serde::{Deserialize, Serialize};
 use state::catalog::SERF_HEALTH;
@@ -60,7 +61,6 @@ struct Check {
     output: String,
     #[serde(rename = "ServiceID")]
     service_id: String,
-    service_name: String,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -74,6 +74,7 @@ struct Node {
 struct Service {
     #[serde(rename = "ID")]
     id: String,
+    service: String,
 }
 
 /// What is printed of an instance.
@@ -103,7 +104,7 @@ fn explain(invocation: &mut Invocation<'_>) -> Exit {
     let has_leader =
         response.as_ref().is_ok_and(|it| it.headers.get(KNOWN_LEADER).is_none_or(|known| known != "false"));
     if !has_leader && !is_json {
-        own_outputs(invocation, service).into_iter().for_each(|line| invocation.io.complain(line));
+        own_instances(invocation, service).into_iter().for_each(|line| invocation.io.complain(line));
     }
 
     let response = response.map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
@@ -129,7 +130,12 @@ fn explain(invocation: &mut Invocation<'_>) -> Exit {
         invocation.io.complain("If the servers have refused a registration, the log of that host's agent says so.");
     } else {
         invocation.io.say(table(&rows));
-        rows.iter().flat_map(outputs).for_each(|line| invocation.io.complain(line));
+        let lines = rows.iter().flat_map(|row| outputs(&row.service.id, row.checks.iter().flatten()));
+        lines.for_each(|line| invocation.io.complain(line));
+
+        if rows.iter().any(has_only_warnings) {
+            invocation.io.complain("DNS also returns instances with a warning, unless dns_config.only_passing is set.");
+        }
         if has_leader && !is_refreshed && rows.iter().any(may_have_old_output) {
             invocation.io.complain("Not all hosts have sent their current outputs, so these can be minutes old.");
         }
@@ -158,18 +164,31 @@ fn ask(invocation: &mut Invocation<'_>, service: &str, is_json: bool) -> Result<
     }
 }
 
-/// What the failing checks of the service say at this agent. The catalog may not have that yet.
-fn own_outputs(invocation: &mut Invocation<'_>, service: &str) -> Vec<String> {
+/// How this agent sees its own instances of the service. The catalog may not have that yet.
+fn own_instances(invocation: &mut Invocation<'_>, service: &str) -> Vec<String> {
     if invocation.parsed.given("datacenter").is_some() {
         return Vec::new();
     }
-    let asking = async |client: Client| timeout(OWN_WAIT, client.ask(Request::get("/v1/agent/checks"))).await;
-    let Ok(Ok(Ok(answer))) = invocation.block_on(asking) else { return Vec::new() };
+    let asking = async |client: Client| {
+        let ask = |path| client.ask(Request::get(path));
+        timeout(OWN_WAIT, try_join(ask("/v1/agent/services"), ask("/v1/agent/checks"))).await
+    };
+    let Ok(Ok(Ok((services, checks)))) = invocation.block_on(asking) else { return Vec::new() };
+    let services: BTreeMap<String, Service> = services.json().unwrap_or_default();
+    let checks: BTreeMap<String, Check> = checks.json().unwrap_or_default();
 
-    let checks: BTreeMap<String, Check> = answer.json().unwrap_or_default();
-    let failing =
-        checks.values().filter(|own| own.status != "passing" && own.service_name.eq_ignore_ascii_case(service));
-    failing.map(|own| format!("At this agent, {}", says(&own.service_id, own))).collect()
+    let mut lines = Vec::new();
+    for Service { id, .. } in services.values().filter(|own| own.service.eq_ignore_ascii_case(service)) {
+        lines.push(format!("At this agent, {id} is registered."));
+        lines.extend(outputs(id, checks.values().filter(|check| check.service_id == *id)));
+    }
+    lines
+}
+
+/// Whether `?passing` leaves this instance out only because of a warning.
+fn has_only_warnings(row: &Explained) -> bool {
+    let count = |status| row.checks.iter().flatten().filter(|check| check.status == status).count();
+    !row.returned && count("critical") == 0 && count("warning") == row.reasons.len()
 }
 
 /// The catalog gets a new output only after `check_update_interval`, unless its agent is asked.
@@ -179,14 +198,11 @@ fn may_have_old_output(row: &Explained) -> bool {
 }
 
 /// What the failing checks of an instance say. It goes to the error output, because scripts may read the table.
-fn outputs(row: &Explained) -> impl Iterator<Item = String> {
-    let failing = row.checks.iter().flatten().filter(|check| check.status != "passing" && !check.output.is_empty());
-    failing.map(|check| says(&row.service.id, check))
-}
-
-fn says(instance: &str, check: &Check) -> String {
-    let start: String = check.output.trim().chars().take(OUTPUT_CHARS_MAX).collect();
-    format!("{instance}: {} says {}", go::quote(&check.name), go::quote(&start))
+fn outputs<'a>(instance: &str, checks: impl Iterator<Item = &'a Check>) -> impl Iterator<Item = String> {
+    checks.filter(|check| check.status != "passing" && !check.output.is_empty()).map(move |check| {
+        let start: String = check.output.trim().chars().take(OUTPUT_CHARS_MAX).collect();
+        format!("{instance}: {} says {}", go::quote(&check.name), go::quote(&start))
+    })
 }
 
 fn table(rows: &[Explained]) -> String {

@@ -133,7 +133,8 @@ fn the_command_shows_the_current_outputs_of_all_hosts() {
         String::from_utf8_lossy(&output.stderr).into_owned()
     };
     let line = "web: \"Service 'web' check\" says \"latest\"\n";
-    wait_until("all hosts answer within a second", || explain() == line.repeat(3));
+    let dns = "DNS also returns instances with a warning, unless dns_config.only_passing is set.\n";
+    wait_until("all hosts answer within a second", || explain() == line.repeat(3) + dns);
 
     hosts[2].signal(Signal::SIGSTOP);
     assert!(explain().ends_with("these can be minutes old.\n"));
@@ -164,7 +165,7 @@ fn the_command_says_what_is_known_without_a_leader() {
     assert_eq!(explain(&survivor, &[]), (Some(2), no_leader.to_owned()));
     assert_eq!(explain(&survivor, &["-stale", "-format=json"]), (Some(2), no_leader.to_owned()));
 
-    let own = "At this agent, web: \"db\" says \"down\"\n";
+    let own = "At this agent, web is registered.\nweb: \"db\" says \"down\"\n";
     assert!(explain(&client, &[]).1.starts_with(&format!("{own}{no_leader}")));
 }
 
