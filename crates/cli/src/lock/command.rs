@@ -203,7 +203,7 @@ async fn work(
             locked.tell(io, "Child terminated, releasing lock");
             return if failed { 2 } else { 0 };
         }
-        () = lock.lost(client, &session.id) => {
+        () = lock.lost(client, session) => {
             locked.tell(io, "Lock lost, killing child");
             None
         }

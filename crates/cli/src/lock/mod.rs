@@ -13,7 +13,9 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use serde::Deserialize;
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
 
 pub use self::mutex::Mutex;
 pub use self::semaphore::Semaphore;
@@ -38,6 +40,14 @@ const MONITOR_RETRY: Duration = Duration::from_secs(1);
 
 /// The wait after a failed renewal.
 const RENEW_RETRY: Duration = Duration::from_secs(1);
+
+/// By then, the servers have ended a session that was not renewed. The lock delay leaves time to stop the program.
+const UNRENEWED_MAX: Duration = SESSION_TTL_SPAN.saturating_mul(2);
+/// Each retry beyond the default adds this. Compat: a look at the lock takes this long to fail at a cut-off Consul agent.
+const RETRY_SPAN: Duration = Duration::from_secs(11);
+const MONITOR_RETRIES_DEFAULT: u32 = 3;
+/// How long the agent may take to show that it reaches a server.
+const CONTACT_WAIT: Duration = Duration::from_secs(3);
 
 /// Timeout and retries.
 #[derive(Clone, Copy, Debug)]
@@ -118,6 +128,8 @@ pub struct Session {
     pub id: String,
     client: Client,
     renewal: JoinHandle<()>,
+    /// When it was created or last renewed.
+    renewed: watch::Receiver<Instant>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -141,8 +153,28 @@ impl Session {
     pub async fn open(client: &Client, mut body: serde_json::Value) -> Result<Session, Failure> {
         body["TTL"] = SESSION_TTL.into();
         let Created { id } = client.ask(Request::put("/v1/session/create").json(&body)?).await?.json()?;
-        let renewal = tokio::spawn(renew(client.clone(), id.clone()));
-        Ok(Session { id, client: client.clone(), renewal })
+        let (sender, renewed) = watch::channel(Instant::now());
+        let renewal = tokio::spawn(renew(client.clone(), id.clone(), sender));
+        Ok(Session { id, client: client.clone(), renewal, renewed })
+    }
+
+    /// Returns when the session must have expired, and no server can say so. Requests may hang for minutes then.
+    async fn until_cut_off(&self, monitor_retries: u32) {
+        let limit = UNRENEWED_MAX + RETRY_SPAN * monitor_retries.saturating_sub(MONITOR_RETRIES_DEFAULT);
+        let left = || limit.saturating_sub(self.renewed.borrow().elapsed());
+
+        loop {
+            sleep(left().saturating_sub(CONTACT_WAIT).clamp(RENEW_RETRY, UNRENEWED_MAX)).await;
+            if left() > CONTACT_WAIT {
+                continue;
+            }
+
+            // Servers without a leader end no session.
+            let contact = timeout(CONTACT_WAIT, self.client.ask(Request::get("/v1/status/leader"))).await;
+            if !matches!(contact, Ok(Ok(_))) && left().is_zero() {
+                return;
+            }
+        }
     }
 
     /// Destroys the session. Errors are ignored: without renewals, it expires anyway.
@@ -152,15 +184,14 @@ impl Session {
     }
 }
 
-async fn renew(client: Client, id: String) {
+async fn renew(client: Client, id: String, renewed: watch::Sender<Instant>) {
     let mut pause = SESSION_TTL_SPAN / 2;
-    let mut renewed = Instant::now();
-    while renewed.elapsed() <= SESSION_TTL_SPAN {
-        tokio::time::sleep(pause).await;
+    while renewed.borrow().elapsed() <= SESSION_TTL_SPAN {
+        sleep(pause).await;
         match client.ask(Request::put(Path::to("/v1/session/renew/", &id)).or_missing()).await {
             Ok(answer) if answer.missing => return,
             Ok(_) => {
-                renewed = Instant::now();
+                renewed.send_replace(Instant::now());
                 pause = SESSION_TTL_SPAN / 2;
             }
             Err(_) => pause = RENEW_RETRY,
@@ -190,10 +221,18 @@ impl Lock {
     }
 
     /// Returns when the lock is lost, or when its state can no longer be checked.
-    pub async fn lost(&self, client: &Client, session: &str) {
-        match self {
-            Lock::Mutex(mutex) => mutex.lost(client, session).await,
-            Lock::Semaphore(semaphore) => semaphore.lost(client, session).await,
+    pub async fn lost(&self, client: &Client, session: &Session) {
+        let (Lock::Mutex(Mutex { terms, .. }) | Lock::Semaphore(Semaphore { terms, .. })) = self;
+        let seen = async {
+            match self {
+                Lock::Mutex(mutex) => mutex.lost(client, &session.id).await,
+                Lock::Semaphore(semaphore) => semaphore.lost(client, &session.id).await,
+            }
+        };
+
+        tokio::select! {
+            () = seen => {}
+            () = session.until_cut_off(terms.monitor_retries) => {}
         }
     }
 

@@ -148,10 +148,10 @@ impl SnapshotAgent<'_> {
         let client = self.client.clone();
         presence.register(&client).await.map_err(|failure| format!("failed to register the service: {failure}"))?;
         let created = Session::create(&client, "Consul Snapshot Agent", false).await;
-        let session = &session.insert(created.map_err(|error| error.to_string())?).id;
+        let session = &*session.insert(created.map_err(|error| error.to_string())?);
         let lead = async {
             self.info("Waiting to obtain leadership...");
-            let acquire = lock.acquire(&client, session);
+            let acquire = lock.acquire(&client, &session.id);
             tokio::select! {
                 acquired = acquire => acquired.map_err(|error| error.to_string())?,
                 never = presence.stand_by(&client) => match never {},

@@ -2,15 +2,18 @@
 
 use std::fs;
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::harness::{Home, Process, wait_until};
+use crate::fixture::Fixture;
+use crate::harness::{Home, Process, wait_until, wait_within};
+use crate::servers_away::freeze;
 
 /// `lock` running a program that writes its id to a file, then sleeps; `before` is run in its shell before that.
 fn lock(agent: &Process, before: &str, key: &str, file: &str) -> Child {
-    let program = format!("echo $$ > {file}; exec sleep 60");
+    let program = format!("echo $$ > {file}; exec sleep 120");
     // Children inherit ignored signals, for example from `nohup`.
     Command::new("env")
         .args([
@@ -105,5 +108,22 @@ fn a_waiting_lock_command_exits_immediately() {
         assert!(!std::path::Path::new(&waiting).exists(), "its program never ran");
     }
     send(&holder, Signal::SIGTERM);
+    holder.wait().expect("it is our child");
+}
+
+#[test]
+fn the_program_ends_if_no_server_has_renewed_its_session_for_twice_its_ttl() {
+    let cluster = Fixture::servers(1).clients(1).config("gossip_lan { suspicion_mult = 5000 }").start();
+    let server = &cluster.servers[0].1;
+    let (home, client) = &cluster.clients[0];
+    let file = home.path().join("pid").display().to_string();
+    let mut holder = lock(client, "", "job", &file);
+    let program = program(&file);
+
+    // Each look at the lock would now hang for most of a minute.
+    freeze(server);
+    wait_within(Duration::from_secs(90), "the program ends", || is_over(program));
+
+    server.signal(Signal::SIGCONT);
     holder.wait().expect("it is our child");
 }
