@@ -15,7 +15,7 @@ use acl::Authorizer;
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Either, OptionFuture};
 use metrics::counter;
-use net::rpc::{Sent, WriteKind};
+use net::rpc::{Port, Sent, WriteKind};
 use server::ReadMode;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -267,6 +267,11 @@ impl Path<'_> {
             if router.is_late() && Box::pin(route.leader_named_by(address)).await.is_some_and(|name| name.is_empty()) {
                 return Err(Error::NoLeader);
             }
+            if let Some(servers) = own.filter(|_| router.suspects_firewall())
+                && Box::pin(servers.port_of(&route.client, address)).await == Port::Silent
+            {
+                return Err(silent(address));
+            }
             if let Some(pings) = doubts {
                 Box::pin(self.hold_write(pings, router, address, route)).await?;
             }
@@ -423,7 +428,7 @@ async fn must_leave(servers: &Servers, router: &Router, address: SocketAddr, cli
 /// until the call times out at the latest. Behind a firewall, the reset of the connection withdraws the write.
 async fn until_closed(client: &RpcClient, server: SocketAddr) {
     let mut pause = LISTENING_TIMEOUT;
-    while client.pool.is_listening(server, LISTENING_TIMEOUT).await {
+    while client.pool.port_of(server, LISTENING_TIMEOUT).await == Port::Open {
         sleep(pause).await;
         pause = pause.saturating_mul(2);
     }

@@ -29,6 +29,8 @@ const WRITE_WAIT_MIN: Duration = Duration::from_secs(11);
 /// The holder of a lock watches its key. If it is cut off, that query must fail before the lock delay of 15 s has passed.
 /// A frozen server ends no session, so the query may stay there.
 const WATCH_GRACE: Duration = Duration::from_secs(7);
+/// If an attempt has reached no server for this long, its packets were probably dropped.
+const SILENT_DIAL: Duration = Duration::from_secs(5);
 
 /// What the router knows about a call.
 #[derive(Debug, Clone, Copy)]
@@ -134,6 +136,9 @@ pub struct Router {
     /// Until then, a server that closed its connection may still be restarting.
     restart_until: Duration,
     is_late: bool,
+    /// When the last attempt began.
+    tried_at: Duration,
+    suspects_firewall: bool,
 }
 
 impl Router {
@@ -148,6 +153,8 @@ impl Router {
             pauses: 0,
             restart_until: Duration::ZERO,
             is_late: false,
+            tried_at: Duration::ZERO,
+            suspects_firewall: false,
         }
     }
 
@@ -159,6 +166,7 @@ impl Router {
         if let Some(target) = self.untried(view).filter(|_| !self.must_pause(view)) {
             let was_held = matches!((view, &self.last_error), (View::Client(_), Some(Error::NoLeader)));
             self.is_late = was_held && self.deadline.saturating_sub(now) < self.plan.hold - self.plan.hold / 4;
+            self.tried_at = now;
             return Step::Try(target);
         }
         if self.plan.patience == Patience::Forwarded {
@@ -178,6 +186,11 @@ impl Router {
         self.is_late
     }
 
+    /// Whether a server has let a new connection time out. The next one must first show that its port answers.
+    pub(crate) fn suspects_firewall(&self) -> bool {
+        self.suspects_firewall
+    }
+
     /// A blocking query stays on a follower, which moves it as soon as another server leads.
     pub(crate) fn prefers_leader(&self) -> bool {
         self.plan.needs_leader && self.plan.blocks.is_zero()
@@ -192,6 +205,7 @@ impl Router {
         if matches!(error, Error::Interrupted(_)) {
             self.restart_until = now + self.plan.hold / RESTART_PART;
         }
+        self.suspects_firewall |= matches!(error, Error::Unreachable(_)) && now >= self.tried_at + SILENT_DIAL;
         self.tried.push(target);
         self.last_error = Some(error);
     }

@@ -112,6 +112,21 @@ fn a_read_leaves_a_server_whose_rpc_port_is_silent() {
 }
 
 #[test]
+fn a_read_waits_for_only_one_of_several_blocked_ports() {
+    in_own_network("unsynced::a_read_waits_for_only_one_of_several_blocked_ports", |net| {
+        let servers = three_with(net, PATIENT);
+        let node = net.node(4);
+        node.block_rpc("10.7.0.0/24");
+        let client_home = home_on(&node, "c1").flag(format!("-retry-join={}", servers[0].node.address()));
+        let client = client_home.start_alone();
+        wait_until("it knows all servers", || this(&client)["Stats"]["consul"]["known_servers"] == "3");
+
+        // Three connections that time out would take longer than this call waits.
+        client.get("/v1/kv/a").status(500).contains("does not answer");
+    });
+}
+
+#[test]
 fn a_write_is_not_sent_to_a_server_that_is_known_to_be_silent() {
     in_own_network("unsynced::a_write_is_not_sent_to_a_server_that_is_known_to_be_silent", |net| {
         let servers = three_with(net, PATIENT);

@@ -22,7 +22,7 @@ mod stream;
 pub use dialer::Dialer;
 pub use enrollment::enroll;
 pub use first_byte::FirstByte;
-pub use pool::{CallError, Pool, PoolLimits, Sent, WriteKind};
+pub use pool::{CallError, Pool, PoolLimits, Port, Sent, WriteKind};
 pub use serve::{Handler, Limits, TCP_KEEP_ALIVE, serve, serve_stream};
 pub use stream::{BoxedStream, ByteStream};
 

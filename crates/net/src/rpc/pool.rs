@@ -145,6 +145,15 @@ pub enum WriteKind {
     Resent,
 }
 
+/// How a port responds to a new connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Port {
+    /// That of a frozen process is open too.
+    Open,
+    Closed,
+    Silent,
+}
+
 /// See [`Pool::track_sending`].
 #[derive(Clone, Default)]
 pub struct Sent(Arc<AtomicBool>);
@@ -260,9 +269,13 @@ impl Pool {
         self.shared.address(address).sessions.lock().iter().any(is_doubtful)
     }
 
-    /// Whether the port takes a connection within this time. That of a frozen process does.
-    pub async fn is_listening(&self, address: SocketAddr, timeout: Duration) -> bool {
-        matches!(tokio::time::timeout(timeout, self.shared.dialer.connect(address)).await, Ok(Ok(_)))
+    /// Tries to connect within this time.
+    pub async fn port_of(&self, address: SocketAddr, timeout: Duration) -> Port {
+        match tokio::time::timeout(timeout, self.shared.dialer.connect(address)).await {
+            Ok(Ok(_)) => Port::Open,
+            Ok(Err(_)) => Port::Closed,
+            Err(_) => Port::Silent,
+        }
     }
 
     /// Calls a method with encoded arguments and returns the encoded response. Dropping the future cancels the call.

@@ -4,12 +4,15 @@
 //!
 //! Invariants: the waiting calls share each probe.
 
+use std::collections::BTreeMap;
 use std::future::ready;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use net::rpc::Port;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -18,40 +21,48 @@ use crate::rpc::{self, RpcClient};
 
 /// It includes a new connection to a busy server.
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
-const LISTENING_TIMEOUT: Duration = Duration::from_secs(1);
+/// One packet may get lost.
+const LISTENING_TIMEOUT: Duration = Duration::from_millis(1500);
 /// A result is used for this long. It is also the pause after a round in vain.
 const MEMORY: Duration = Duration::from_millis(300);
 /// A frozen process accepts no connection, so each probe stays in the queue of its port.
 const LISTENING_MEMORY: Duration = Duration::from_secs(3);
 
-/// The last results. Each lock is held during its probe.
 #[derive(Debug, Default)]
 pub(super) struct Probes {
-    other: Mutex<Option<Probed>>,
-    port: Mutex<Option<Probed>>,
+    has_other: Shared<bool>,
+    port: Shared<Port>,
 }
 
-#[derive(Debug, Clone, Copy)]
-struct Probed {
-    /// The server of the calls that have asked.
-    server: SocketAddr,
-    at: Instant,
-    result: bool,
-}
+/// The last result of one kind of probe, for each server.
+#[derive(Debug)]
+struct Shared<T>(parking_lot::Mutex<BTreeMap<SocketAddr, Last<T>>>);
 
-async fn shared(
-    last: &Mutex<Option<Probed>>,
-    server: SocketAddr,
-    memory: Duration,
-    probe: impl Future<Output = bool>,
-) -> bool {
-    let mut last = last.lock().await;
-    if let Some(known) = last.filter(|known| known.server == server && known.at.elapsed() < memory) {
-        return known.result;
+/// The lock is held during the probe.
+type Last<T> = Arc<Mutex<Option<(Instant, T)>>>;
+
+impl<T> Default for Shared<T> {
+    fn default() -> Self {
+        Shared(parking_lot::Mutex::default())
     }
+}
 
-    let result = probe.await;
-    last.insert(Probed { server, at: Instant::now(), result }).result
+impl<T: Copy> Shared<T> {
+    async fn run(&self, server: SocketAddr, memory: Duration, probe: impl Future<Output = T>) -> T {
+        let last = {
+            let mut all = self.0.lock();
+            all.retain(|other, last| *other == server || Arc::strong_count(last) > 1);
+            Arc::clone(all.entry(server).or_default())
+        };
+
+        let mut last = last.lock().await;
+        if let Some((_, known)) = last.filter(|(at, _)| at.elapsed() < memory) {
+            return known;
+        }
+
+        let result = probe.await;
+        last.insert((Instant::now(), result)).1
+    }
 }
 
 impl Servers {
@@ -65,7 +76,7 @@ impl Servers {
 
             let round = async {
                 let any = pings.any(|answer| ready(answer.is_some()));
-                let has_answer = shared(&self.0.alternative.other, server, MEMORY, any).await;
+                let has_answer = self.0.alternative.has_other.run(server, MEMORY, any).await;
                 if !has_answer {
                     sleep(MEMORY).await;
                 }
@@ -82,9 +93,12 @@ impl Servers {
     pub(crate) async fn until_out_of_reach(&self, client: &RpcClient, server: SocketAddr, grace: Duration) {
         sleep(grace).await;
 
-        let is_listening = || client.pool.is_listening(server, LISTENING_TIMEOUT);
-        while shared(&self.0.alternative.port, server, LISTENING_MEMORY, is_listening()).await {
+        while self.port_of(client, server).await == Port::Open {
             sleep(LISTENING_MEMORY).await;
         }
+    }
+
+    pub(crate) async fn port_of(&self, client: &RpcClient, server: SocketAddr) -> Port {
+        self.0.alternative.port.run(server, LISTENING_MEMORY, client.pool.port_of(server, LISTENING_TIMEOUT)).await
     }
 }
