@@ -8,12 +8,13 @@ use std::{fs, io};
 use acl::Secret;
 use ca::PrivateKey;
 use serde::{Deserialize, Serialize};
-use state::member::Grant;
+use state::member::{Grant, Ticket};
 
 use crate::persist::write_private;
 
 const KEY: &str = "node.key";
 const GRANT: &str = "grant.json";
+const INVITATION: &str = "invitation";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -43,6 +44,15 @@ impl Files {
 
     pub fn stored(&self) -> Result<Option<Stored>, String> {
         self.read(GRANT, |bytes| serde_json::from_slice(bytes).ok())
+    }
+
+    /// The invitation that `cluster join` has kept, for a host that may be forgotten.
+    pub fn invitation(&self) -> Result<Option<Ticket>, String> {
+        self.read(INVITATION, |bytes| Ticket::decode(bytes).ok())
+    }
+
+    pub fn write_invitation(&self, ticket: &Ticket) -> Result<(), String> {
+        self.write(INVITATION, ticket.encode().as_bytes())
     }
 
     pub fn write_key(&self, key: &Secret) -> Result<(), String> {

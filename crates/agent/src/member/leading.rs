@@ -31,7 +31,7 @@ pub(super) async fn tend_pool(agent: &Agent, state: &State) {
         let _ = agent.gossip_event(HINT.to_owned(), authority.generation.to_be_bytes().to_vec().into()).await;
     }
     hint_unlisted(agent, state, &gossiped).await;
-    remove_expelled(agent, state, &gossiped, authority.gossip.is_rotating()).await;
+    remove_gone(agent, state, &gossiped, authority.gossip.is_rotating()).await;
     call_unseen(agent, state);
 }
 
@@ -46,11 +46,18 @@ async fn hint_unlisted(agent: &Agent, state: &State, gossiped: &[Member]) {
     }
 }
 
-async fn remove_expelled(agent: &Agent, state: &State, gossiped: &[Member], is_rotating: bool) {
+async fn remove_gone(agent: &Agent, state: &State, gossiped: &[Member], is_rotating: bool) {
     let expelled: BTreeSet<_> = state.expelled_members().map(|gone| gone.node_id.to_ascii_lowercase()).collect();
     let is_expelled = |id: &str| !id.is_empty() && expelled.contains(&id.to_ascii_lowercase());
 
-    for member in gossiped.iter().filter(|member| is_expelled(member.tag("id"))) {
+    // A host that was forgotten is gone too, and must not be reported as failed for days.
+    let listed: BTreeSet<_> = state.members().map(|member| member.node_id.to_ascii_lowercase()).collect();
+    let is_forgotten = |member: &Member| {
+        let id = member.tag("id");
+        member.status == MemberStatus::Failed && !id.is_empty() && !listed.contains(&id.to_ascii_lowercase())
+    };
+
+    for member in gossiped.iter().filter(|member| is_expelled(member.tag("id")) || is_forgotten(member)) {
         // To gossip, a name in another case is another member.
         let has_successor = state.members().any(|successor| successor.name == member.name);
         match member.status {

@@ -53,7 +53,7 @@ pub struct Host {
     pub source: IpAddr,
     /// The operator's own `retry_join`.
     pub retry_join: Vec<String>,
-    /// `cluster.invitation_file`. A host that was forgotten joins again with it.
+    /// `cluster.invitation_file`, or the one that `cluster join` has kept. A host that was forgotten joins again with it.
     pub invitation: Option<Ticket>,
 }
 

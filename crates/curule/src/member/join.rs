@@ -38,10 +38,14 @@ fn join(invocation: &mut Invocation<'_>, ticket: &Ticket) -> Result<(), String> 
     require_same_host(ticket, &grant)?;
     super::check(&place.runtime, &place.node_id, &grant)?;
 
+    let is_used = grant.invitation == key_id(&ticket.id);
+    if is_used && grant.may_be_forgotten {
+        place.files().write_invitation(ticket)?;
+    }
+
     let has_same_settings = place.is_written();
     let start = place.finish(&invocation.program.name)?;
     let role = role(grant.is_server);
-    let is_used = grant.invitation == key_id(&ticket.id);
     for policy in grant.deleted_policies.iter().filter(|_| is_used) {
         invocation.io.say(format_args!(
             "The policy {policy:?} was deleted after the invitation was made, so this host's programs lack it.\n\

@@ -107,7 +107,10 @@ fn lacks_identity(dir: &Path) -> String {
 
 #[expect(clippy::disallowed_methods, reason = "runs in a lane")]
 async fn read_invitation(runtime: &Runtime) -> Result<Option<Ticket>, String> {
-    let Some(path) = runtime.invitation_file().map(str::to_owned) else { return Ok(None) };
+    let Some(path) = runtime.invitation_file().map(str::to_owned) else {
+        let files = Files::of(&runtime.data_dir);
+        return DATA_DIRECTORY.run(move || files.invitation()).await;
+    };
 
     let read = move || {
         let pasted = std::fs::read(&path).map_err(|error| go::reason(&error));

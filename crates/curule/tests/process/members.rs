@@ -786,6 +786,20 @@ fn an_image_joins_with_the_invitation_of_its_group_and_again_after_it_was_forgot
 }
 
 #[test]
+fn a_forgotten_host_leaves_gossip_and_returns_with_the_invitation_that_was_pasted() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let (host, agent) = founder.add("web-1", &["-group=web", "-uses=0", "-service=web", "-forget-after=8s"]);
+
+    agent.crash();
+    wait_until("it is forgotten", || founder.member(&founder.agent, "web-1").is_none());
+    wait_until("gossip has dropped it", || !founder.get(&founder.agent, "/v1/agent/members").text().contains("web-1"));
+
+    let agent = host.start();
+    founder.await_current(&founder.agent, "web-1");
+    wait_until("its programs have their permissions", || register(&agent, "web") == 200);
+}
+
+#[test]
 fn a_cluster_that_was_set_up_by_hand_bars_the_node_id() {
     let members = Fixture::servers(3).start_for_faults();
     let address = format!("-http-addr={}", members[0].1.http);

@@ -21,6 +21,9 @@ pub struct Grant {
     /// The policies which that invitation has named, and which no longer exist.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub deleted_policies: Vec<String>,
+    /// The leader forgets it after some time off. It then needs its invitation again.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub may_be_forgotten: bool,
     pub generation: u64,
     /// The member's certificate and, for a server, the roots. PEM.
     pub chain: String,
@@ -77,6 +80,7 @@ impl Grant {
             is_server: member.is_server,
             invitation: member.invitation.clone(),
             deleted_policies: invitation.map(|used| used.deleted_policies(state)).unwrap_or_default(),
+            may_be_forgotten: member.forget_after > 0,
             generation: authority.generation,
             chain: authority.chain_of(member, certificate),
             dates: [certificate.not_before, certificate.not_after],
