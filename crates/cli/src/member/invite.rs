@@ -90,7 +90,11 @@ fn invite(invocation: &mut Invocation<'_>) -> Exit {
     let Invited { invitation, status } = invocation.ask_json(request, WORDS)?;
 
     // Only the invitation goes to standard output, for pipes.
-    invocation.io.say(invitation);
+    let out = &mut invocation.io.out;
+    writeln!(out, "{invitation}")
+        .and_then(|()| out.flush())
+        .map_err(|error| format!("Error writing the invitation {}: {}", status.id, go::reason(&error)))?;
+
     if terms.replace && !terms.node.is_empty() && lacks_member(invocation, &terms.node) {
         invocation.io.complain(format_args!("\nNo member is called {:?}, so the host replaces none.", terms.node));
     }

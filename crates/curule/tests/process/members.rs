@@ -645,6 +645,17 @@ fn the_default_token_works_in_an_outage_before_any_program_has_used_it() {
 }
 
 #[test]
+fn an_invitation_that_cannot_be_written_is_an_error() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let words = ["cluster", "invite", &format!("-http-addr={}", founder.host.http), "-token", &founder.token];
+    let full = fs::File::options().write(true).open("/dev/full").unwrap();
+
+    let output = Command::new(env!("CARGO_BIN_EXE_curule")).args(words).stdout(full).output().unwrap();
+    assert_eq!(output.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("no space left"), "{output:?}");
+}
+
+#[test]
 fn an_invitation_works_right_after_a_rotation() {
     let founder = Founder::new(Host::new("s1"), &[]);
     let post = |path| founder.agent.post(path, "{}").header("X-Consul-Token", &founder.token).status(200).json();
