@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use gossip::serf::consul;
 use gossip::serf::member::{Member, MemberStatus};
 use rand::seq::IteratorRandom as _;
 use state::State;
@@ -54,7 +55,8 @@ async fn remove_gone(agent: &Agent, state: &State, gossiped: &[Member], is_rotat
     let listed: BTreeSet<_> = state.members().map(|member| member.node_id.to_ascii_lowercase()).collect();
     let is_forgotten = |member: &Member| {
         let id = member.tag("id");
-        member.status == MemberStatus::Failed && !id.is_empty() && !listed.contains(&id.to_ascii_lowercase())
+        let is_failed_client = member.status == MemberStatus::Failed && consul::server(member).is_none();
+        is_failed_client && !id.is_empty() && !listed.contains(&id.to_ascii_lowercase())
     };
 
     for member in gossiped.iter().filter(|member| is_expelled(member.tag("id")) || is_forgotten(member)) {
