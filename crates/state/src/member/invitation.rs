@@ -125,7 +125,7 @@ impl Invitation {
         // The cluster would lose a voter unnoticed.
         if terms.replace && !terms.server && state.members().any(|own| own.is_server && own.is_called(&terms.node)) {
             return Err(Error::invalid(format!(
-                "{:?} is a server, so add -server. To make it a client agent, expel it first",
+                "there is a member {:?} that is a server, so add -server. To make it a client agent, expel it first",
                 terms.node
             )));
         }
