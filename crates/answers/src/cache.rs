@@ -209,7 +209,10 @@ impl Answers {
 
     /// Replaces the waiting calls whose answers leave out failing instances.
     pub(crate) fn restart_filtered_refreshes(&mut self) {
-        let is_filtered = |own: &Subscription| matches!(&own.question.shape, Shape::Instances(query) if query.health_filter_type != HealthFilter::All);
+        let is_filtered = |own: &Subscription| match &own.question.shape {
+            Shape::Instances(query) => query.health_filter_type != HealthFilter::All,
+            _ => false,
+        };
         let filtered = self.cache.all.iter().filter(|(_, own)| is_filtered(own));
         let fetches: Vec<_> = filtered.filter_map(|(key, own)| Some((*key, own.progress.fetch?))).collect();
 
