@@ -111,7 +111,7 @@ fn explain(invocation: &mut Invocation<'_>) -> Exit {
     let is_refreshed = response.headers.contains_key("x-curule-refreshed");
     let rows: Vec<Explained> = response.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
     if !has_leader {
-        invocation.io.complain("There is no leader. This answer may be old, and lacks instances that are new.");
+        invocation.io.complain("No leader can be reached. This answer may be old, and lacks instances that are new.");
     }
 
     if is_json {

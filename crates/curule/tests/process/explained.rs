@@ -161,7 +161,7 @@ fn the_command_says_what_is_known_without_a_leader() {
     wait_until("there is no leader", || survivor.get("/v1/status/leader").json() == "");
     client.put("/v1/agent/check/fail/service:web?note=down", "").status(200);
 
-    let no_leader = "There is no leader. This answer may be old, and lacks instances that are new.\n";
+    let no_leader = "No leader can be reached. This answer may be old, and lacks instances that are new.\n";
     assert_eq!(explain(&survivor, &[]), (Some(2), no_leader.to_owned()));
     assert_eq!(explain(&survivor, &["-stale", "-format=json"]), (Some(2), no_leader.to_owned()));
 
