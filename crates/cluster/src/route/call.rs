@@ -32,6 +32,8 @@ pub(crate) static REQUESTS: LazyLock<metrics::Counter> = LazyLock::new(|| counte
 /// How late the answer to a [quiet](Route::quiet) blocking query may be before another server is asked.
 const OVERDUE: Duration = Duration::from_secs(3);
 const LISTENING_TIMEOUT: Duration = Duration::from_secs(1);
+/// A server that thaws may gossip before it answers.
+const THAW_WAIT: Duration = Duration::from_secs(1);
 const PING_PAUSE: Duration = Duration::from_millis(100);
 
 /// A request, as far as its route is concerned.
@@ -295,12 +297,7 @@ impl Path<'_> {
             let may_arrive_late = route.is_urgent && sent.as_ref().is_some_and(Sent::may_have_happened);
             // Giving it up resets the session, on which other calls may stay.
             if let Some(servers) = own.filter(|_| may_arrive_late) {
-                let is_known = || servers.addresses(|_| true).contains(&address);
-                tokio::select! {
-                    biased;
-                    () = until(servers.changes(), is_known) => {}
-                    () = Box::pin(servers.until_other_answers(&route.client, address)) => {}
-                }
+                Box::pin(until_reset_is_useful(servers, &route.client, address)).await;
             }
             if may_arrive_late && route.client.versions.lacks_fence(address) {
                 Box::pin(until_closed(&route.client, address)).await;
@@ -421,6 +418,19 @@ async fn must_leave(servers: &Servers, router: &Router, address: SocketAddr, cli
         () = until(servers.changes(), is_back) => false,
         () = servers.until_other_answers(client, address) => true,
         Some(()) = OptionFuture::from(out_of_reach) => true,
+    }
+}
+
+/// Returns when this server is known, or another one answers. One that has just returned gets time to answer first.
+async fn until_reset_is_useful(servers: &Servers, client: &RpcClient, address: SocketAddr) {
+    let is_known = || servers.addresses(|_| true).contains(&address);
+    if is_known() {
+        return;
+    }
+
+    tokio::select! {
+        () = until(servers.changes(), is_known) => sleep(THAW_WAIT).await,
+        () = servers.until_other_answers(client, address) => {}
     }
 }
 
