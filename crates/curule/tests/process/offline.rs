@@ -578,6 +578,8 @@ fn a_default_read_of_all_instances_keeps_the_last_one_with_a_warning() {
     };
     wait_until("the asker has joined", || asker.get(WEB).send().code == 200);
     wait_until("the instance passes", || statuses() == "passing passing");
+    // The first answer may have been empty, and such a one is not saved.
+    wait_until("it is found", || of_rows(&asker.get(WEB).status(200).json()) == "1");
     await_saved(&home, 2);
     await_known_to(&hosts);
     let _homes = kill(servers);
