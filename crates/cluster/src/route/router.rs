@@ -7,7 +7,7 @@
 //! - A call tries each server at most once between two pauses, and never pauses past its deadline.
 //! - A call waits for an election, but not for servers that cannot be reached.
 //!
-//! Not here: sending (`call.rs`), and the order of the servers (`servers`).
+//! Not here: sending (`sending.rs`), and the order of the servers (`servers`).
 
 #[cfg(test)]
 mod tests;

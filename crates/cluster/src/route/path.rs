@@ -1,0 +1,88 @@
+//! The servers that a call chooses from: this server and its leader, those of a client agent, or another datacenter.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use acl::Authorizer;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use super::call::Request;
+use super::handle::Role;
+use super::router::View;
+use super::servers::{Datacenter, Vetting};
+use crate::rpc::RpcClient;
+use crate::{Error, LocalServer, Route, Servers};
+
+pub(super) enum Path<'a> {
+    Server(&'a LocalServer),
+    Client(&'a Servers),
+    Datacenter(Arc<Datacenter>),
+}
+
+impl Route {
+    /// The servers for this request, and the token that they get.
+    pub(super) fn path(&self, request: Request<'_>) -> Result<(Path<'_>, Arc<dyn Authorizer>), Error> {
+        let may = Arc::clone(request.may);
+        if let Some(server) = self.relay_for(request.spec) {
+            // Any Consul server passes a request on to the datacenter that owns it.
+            let is_local = self.server().is_some() && server.owner_of(request.spec).is_none();
+            let servers = server.relay_servers(self.caller, is_local && request.spec.needs_leader(request.mode));
+            return Ok((servers.map_or(Path::Server(server), Path::Client), may));
+        }
+        let (server, datacenter, may) = match &self.role {
+            Role::Client { servers, .. } => return Ok((Path::Client(servers), may)),
+            Role::Server(server) => match server.owner_of(request.spec) {
+                None => return Ok((Path::Server(server), may)),
+                Some(primary) => (server, primary, server.forwarded(may.secret())),
+            },
+            Role::OtherDatacenter(server) => (server, self.datacenter(), may),
+        };
+        Ok((Path::Datacenter(server.datacenters().get(datacenter).ok_or(Error::NoPath)?), may))
+    }
+}
+
+impl Path<'_> {
+    pub(super) fn view<T>(&self, look: impl FnOnce(View<'_>) -> T) -> T {
+        match self {
+            Path::Server(server) => look(server.view()),
+            Path::Client(servers) => servers.with(|servers| look(View::Client(servers))),
+            Path::Datacenter(datacenter) => datacenter.servers.with(|servers| look(View::Datacenter(servers))),
+        }
+    }
+
+    /// The client for an attempt at this server, and what that attempt must wait for.
+    pub(super) fn client(&self, route: &Route, address: SocketAddr) -> (RpcClient, Option<Vetting>) {
+        let mut client = route.client.clone();
+        let vetting = match self {
+            Path::Datacenter(datacenter) => return (datacenter.client.clone(), None),
+            Path::Client(servers) => servers.vetter().guard(&mut client, address, || servers.expected()),
+            Path::Server(server) if server.relays() => None,
+            Path::Server(server) => server.parts.vetter.guard(&mut client, address, || server.expected()),
+        };
+        (client, vetting)
+    }
+
+    /// A server goes on as soon as it learns of a leader.
+    pub(super) async fn wait(&self, pause: Duration) {
+        let Path::Server(server) = self else { return sleep(pause).await };
+        let hearsay = &server.parts.hearsay;
+        if server.leader().is_none() && server.stage().is_none() {
+            hearsay.ask(server.client(), &server.config().address, || server.expected());
+        }
+
+        let before = server.view();
+        let has_changed = || server.view() != before;
+        tokio::select! {
+            () = until(server.position(), has_changed) => {}
+            () = until(hearsay.changes(), has_changed) => {}
+            () = sleep(pause) => {}
+        }
+    }
+}
+
+/// Returns when a condition is true. It is checked again after each of the `changes`.
+pub(super) async fn until<T>(mut changes: watch::Receiver<T>, condition: impl Fn() -> bool) {
+    while !condition() && changes.changed().await.is_ok() {}
+}
