@@ -4,10 +4,8 @@
 //!
 //! Invariants: the waiting calls share each probe.
 
-use std::collections::BTreeMap;
 use std::future::ready;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -17,6 +15,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::Servers;
+use super::per_server::PerServer;
 use crate::rpc::{self, RpcClient};
 
 /// It includes a new connection to a busy server.
@@ -36,27 +35,24 @@ pub(super) struct Probes {
 
 /// The last result of one kind of probe, for each server.
 #[derive(Debug)]
-struct Shared<T>(parking_lot::Mutex<BTreeMap<SocketAddr, Last<T>>>);
+struct Shared<T>(PerServer<Last<T>>);
 
 /// The lock is held during the probe.
-type Last<T> = Arc<Mutex<Option<(Instant, T)>>>;
+type Last<T> = Mutex<Option<(Instant, T)>>;
 
 impl<T> Default for Shared<T> {
     fn default() -> Self {
-        Shared(parking_lot::Mutex::default())
+        Shared(PerServer::default())
     }
 }
 
 impl<T: Copy> Shared<T> {
     async fn run(&self, server: SocketAddr, memory: Duration, probe: impl Future<Output = T>) -> T {
-        let last = {
-            let mut all = self.0.lock();
-            all.retain(|other, last| *other == server || Arc::strong_count(last) > 1);
-            Arc::clone(all.entry(server).or_default())
-        };
+        let is_fresh = |(at, _): &(Instant, T)| at.elapsed() < memory;
+        let last = self.0.entry(server, |last| last.try_lock().is_ok_and(|last| last.as_ref().is_some_and(is_fresh)));
 
         let mut last = last.lock().await;
-        if let Some((_, known)) = last.filter(|(at, _)| at.elapsed() < memory) {
+        if let Some((_, known)) = last.filter(is_fresh) {
             return known;
         }
 

@@ -69,13 +69,17 @@ impl Route {
 
         while since.elapsed() < silence {
             sleep_until(since + silence).await;
-            let heard = servers.addresses(|_| true).into_iter().filter_map(|server| self.client.pool.heard_at(server));
-            since = heard.fold(since, Instant::max);
+            since = servers.last_heard(&self.client).map_or(since, |heard| heard.max(since));
         }
     }
 }
 
 impl Servers {
+    /// When any of them last sent a byte.
+    fn last_heard(&self, client: &RpcClient) -> Option<Instant> {
+        self.addresses(|_| true).into_iter().filter_map(|server| client.pool.heard_at(server)).max()
+    }
+
     async fn is_cut_off(&self, client: &RpcClient) -> bool {
         let mut last = self.0.cut_off.lock().await;
         if let Some(round) = last.filter(|round| round.ended.elapsed() < PATIENCE) {
@@ -83,13 +87,12 @@ impl Servers {
         }
 
         let began = Instant::now();
-        let servers = self.addresses(|_| true);
         let ping = |server| client.probe(server, &rpc::PING, PING_TIMEOUT);
-        let pings: FuturesUnordered<_> = servers.iter().copied().map(ping).collect();
+        let pings: FuturesUnordered<_> = self.addresses(|_| true).into_iter().map(ping).collect();
         let has_answer = pings.any(|answer| ready(answer.is_some())).await;
 
         let ended = Instant::now();
-        let heard = servers.into_iter().filter_map(|server| client.pool.heard_at(server)).max();
+        let heard = self.last_heard(client);
 
         let round =
             if has_answer { Round { ended, silent_since: None } } else { Round::failed(*last, began, ended, heard) };

@@ -2,10 +2,8 @@
 //!
 //! Invariants: a call is given up only if its server is silent too. A leader that has handed over still answers.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -13,6 +11,7 @@ use futures_util::future::{BoxFuture, OptionFuture};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Servers;
+use super::per_server::PerServer;
 use crate::Backoff;
 use crate::rpc::{self, RpcClient};
 
@@ -28,7 +27,7 @@ const FIRST_LEADER: Backoff = Backoff::millis(500, 30_000);
 
 /// The last ping of each server.
 #[derive(Debug, Default)]
-pub(crate) struct Pings(parking_lot::Mutex<BTreeMap<SocketAddr, Arc<Ping>>>);
+pub(crate) struct Pings(PerServer<Ping>);
 
 #[derive(Debug, Default)]
 struct Ping {
@@ -41,7 +40,7 @@ struct Ping {
 impl Pings {
     /// Whether a further write should wait for a ping. After an idle time, one write goes ahead without that.
     pub(crate) fn doubts(&self, client: &RpcClient, server: SocketAddr) -> bool {
-        let is_unanswered = self.0.lock().get(&server).is_some_and(|ping| ping.is_unanswered.load(Ordering::Relaxed));
+        let is_unanswered = self.0.is(server, |ping| ping.is_unanswered.load(Ordering::Relaxed));
         is_unanswered || client.pool.has_write_in_silence(server, PATIENCE)
     }
 
@@ -65,11 +64,7 @@ impl Pings {
 
     /// Returns `false` if the server is silent. A refused connection is an answer.
     pub(crate) async fn ping(&self, client: &RpcClient, server: SocketAddr) -> bool {
-        let shared = {
-            let mut all = self.0.lock();
-            all.retain(|other, shared| *other == server || Arc::strong_count(shared) > 1);
-            Arc::clone(all.entry(server).or_default())
-        };
+        let shared = self.0.entry(server, |_| false);
 
         let mut ended = shared.ended.lock().await;
         if ended.is_none_or(|at| at.elapsed() >= PATIENCE) {

@@ -9,6 +9,7 @@ mod deposed;
 mod hearsay;
 mod leader;
 mod order;
+mod per_server;
 mod silence;
 mod strays;
 
