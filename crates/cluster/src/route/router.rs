@@ -29,8 +29,9 @@ const WRITE_WAIT_MIN: Duration = Duration::from_secs(11);
 /// The holder of a lock watches its key. If it is cut off, that query must fail before the lock delay of 15 s has passed.
 /// A frozen server ends no session, so the query may stay there.
 const WATCH_GRACE: Duration = Duration::from_secs(7);
-/// If an attempt has reached no server for this long, its packets were probably dropped.
-const SILENT_DIAL: Duration = Duration::from_secs(5);
+/// If a call has reached no server for this long, its packets are probably dropped. The kernel has repeated its request for
+/// a connection after 7 s. Compat: with the probe of the ports, the call fails within 10 s.
+const DIAL_PATIENCE: Duration = Duration::from_secs(8);
 
 /// What the router knows about a call.
 #[derive(Debug, Clone, Copy)]
@@ -138,7 +139,8 @@ pub struct Router {
     is_late: bool,
     /// When the last attempt began.
     tried_at: Duration,
-    suspects_firewall: bool,
+    /// When a server was last known to be within reach.
+    reached_at: Duration,
 }
 
 impl Router {
@@ -154,7 +156,7 @@ impl Router {
             restart_until: Duration::ZERO,
             is_late: false,
             tried_at: Duration::ZERO,
-            suspects_firewall: false,
+            reached_at: Duration::ZERO,
         }
     }
 
@@ -186,9 +188,9 @@ impl Router {
         self.is_late
     }
 
-    /// Whether a server has let a new connection time out. The next one must first show that its port answers.
-    pub(crate) fn suspects_firewall(&self) -> bool {
-        self.suspects_firewall
+    /// How long this attempt waits for a new connection before the server's port must show that it answers.
+    pub(crate) fn dial_patience(&self) -> Duration {
+        (self.reached_at + DIAL_PATIENCE).saturating_sub(self.tried_at)
     }
 
     /// A blocking query stays on a follower, which moves it as soon as another server leads.
@@ -205,7 +207,14 @@ impl Router {
         if matches!(error, Error::Interrupted(_)) {
             self.restart_until = now + self.plan.hold / RESTART_PART;
         }
-        self.suspects_firewall |= matches!(error, Error::Unreachable(_)) && now >= self.tried_at + SILENT_DIAL;
+
+        match error {
+            Error::Unreachable(_) => {}
+            // Only a blocking query has a reason to wait long for its answer.
+            Error::Interrupted(_) if self.plan.blocks.is_zero() => {}
+            _ => self.reached_at = now,
+        }
+
         self.tried.push(target);
         self.last_error = Some(error);
     }

@@ -49,13 +49,13 @@ impl<'a> Sending<'a> {
             self.vet(vetting, sent.is_some()).await?;
             attempt.await
         };
+        let is_unsent = || sent.as_ref().map(|sent| !sent.may_have_happened());
+
         let result = tokio::select! {
             biased;
             result = vetted => result,
-            () = self.given_up(sent.as_ref()) => Err(match &sent {
-                Some(sent) if !sent.may_have_happened() => silent(self.address),
-                _ => Error::abandoned(),
-            }),
+            Some(()) = OptionFuture::from(self.blocked()) => Err(self.failure(is_unsent().unwrap_or(true))),
+            () = self.given_up(sent.as_ref()) => Err(self.failure(is_unsent().unwrap_or(false))),
         };
 
         match (self.path, result.as_ref().err().filter(|error| blames_server(error))) {
@@ -64,6 +64,10 @@ impl<'a> Sending<'a> {
             _ => {}
         }
         result
+    }
+
+    fn failure(&self, is_unsent: bool) -> Error {
+        if is_unsent { silent(self.address) } else { Error::abandoned() }
     }
 
     /// The servers of this client agent.
@@ -86,11 +90,6 @@ impl<'a> Sending<'a> {
 
         if router.is_late() && Box::pin(route.leader_named_by(address)).await.is_some_and(|name| name.is_empty()) {
             return Err(Error::NoLeader);
-        }
-        if let Some(servers) = self.servers().filter(|_| router.suspects_firewall())
-            && Box::pin(servers.port_of(&route.client, address)).await == Port::Silent
-        {
-            return Err(silent(address));
         }
         if let Some(pings) = doubts {
             Box::pin(self.hold_write(pings)).await?;
@@ -126,6 +125,13 @@ impl<'a> Sending<'a> {
             () = self.until_lost() => false,
         };
         if answers { Ok(()) } else { Err(silent(address)) }
+    }
+
+    /// Ends when a new connection to this server is hopeless. `None` if the attempt needs none.
+    fn blocked(&self) -> Option<BoxFuture<'a, ()>> {
+        let Sending { route, router, address, .. } = *self;
+        let servers = self.servers().filter(|_| route.client.pool.silence(address).is_none())?;
+        Some(servers.until_blocked(&route.client, address, router.dial_patience()).boxed())
     }
 
     /// Returns when the attempt is to be abandoned.

@@ -256,6 +256,13 @@ impl Pool {
         self.shared.address(address).sessions.lock().iter().map(|link| link.pulse.silence()).min()
     }
 
+    /// Whether a first session with this address is being opened.
+    #[must_use]
+    pub fn is_connecting(&self, address: SocketAddr) -> bool {
+        let known = self.shared.address(address);
+        known.dialling.try_lock().is_err() && known.sessions.lock().is_empty()
+    }
+
     /// When the last byte came from this address, on an open session. A frozen process takes connections, but sends nothing.
     #[must_use]
     pub fn heard_at(&self, address: SocketAddr) -> Option<Instant> {

@@ -189,3 +189,19 @@ fn a_second_server_may_not_hold_a_call_again() {
     assert_eq!([1, 2, 6].map(|seconds| is_late(WRITE, seconds)), [false, true, true]);
     assert_eq!([6, 300, 303].map(|seconds| is_late(WATCH, seconds)), [false, false, true]);
 }
+
+#[test]
+fn the_attempts_of_a_call_share_its_patience_with_new_connections() {
+    let known = servers("a b");
+    let seconds_left = |plan, error, failed_at| {
+        let now = Duration::from_secs(failed_at);
+        let mut router = Router::new(plan);
+        router.failed(Target::There(address('a')), error, now);
+
+        assert_eq!(router.next(View::Client(&known), now, || 0.0), Step::Try(Target::There(address('b'))));
+        router.dial_patience().as_secs()
+    };
+
+    assert_eq!([0, 3, 10].map(|second| seconds_left(WRITE, refused(), second)), [8, 5, 0]);
+    assert_eq!([READ, WATCH].map(|plan| seconds_left(plan, Error::abandoned(), 33)), [0, 8]);
+}

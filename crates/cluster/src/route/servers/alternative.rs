@@ -4,11 +4,12 @@
 //!
 //! Invariants: the waiting calls share each probe.
 
-use std::future::ready;
+use std::future::{pending, ready};
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
+use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use net::rpc::Port;
 use tokio::sync::Mutex;
@@ -94,7 +95,24 @@ impl Servers {
         }
     }
 
-    pub(crate) async fn port_of(&self, client: &RpcClient, server: SocketAddr) -> Port {
+    /// Returns if a new connection to this server is still under way after `patience`, and its port is silent. The other
+    /// ports are probed meanwhile, so that the next attempts of the call need not wait for them.
+    pub(crate) async fn until_blocked(&self, client: &RpcClient, server: SocketAddr, patience: Duration) {
+        sleep(patience).await;
+        if !client.pool.is_connecting(server) {
+            return pending().await;
+        }
+
+        let others = self.addresses(|other| other.address != server);
+        let probes = join_all(others.into_iter().map(|other| self.port_of(client, other)));
+        let (port, _) = tokio::join!(self.port_of(client, server), probes);
+
+        if port != Port::Silent || !client.pool.is_connecting(server) {
+            pending().await
+        }
+    }
+
+    async fn port_of(&self, client: &RpcClient, server: SocketAddr) -> Port {
         self.0.alternative.port.run(server, LISTENING_MEMORY, client.pool.port_of(server, LISTENING_TIMEOUT)).await
     }
 }
