@@ -9,7 +9,7 @@ use crate::cluster_acl::{ACL, ROOT, token};
 use crate::commands::run;
 use crate::fixture::{Fixture, Member, settle, this};
 use crate::harness::{Home, WAIT_TIMEOUT, wait_until, wait_within};
-use crate::netns::{Node, in_own_network};
+use crate::netns::{Net, Node, in_own_network};
 use crate::upkeep::{Server, three_with};
 
 /// Gossip notices no failure during a test.
@@ -35,6 +35,17 @@ fn register(agent: &Agent, secret: &str) {
             json!({"ID": port.to_string(), "Name": "web", "Port": port, "Check": {"TTL": "1h", "Status": "passing"}});
         agent.put_json("/v1/agent/service/register", &service).header("X-Consul-Token", secret).status(200);
     }
+}
+
+/// Three servers, and the node of a client agent whose instances pass.
+fn with_instances(net: &Net) -> (Vec<Server>, Node, Member) {
+    let servers = three_with(net, PATIENT);
+    let node = net.node(4);
+    let client = client_on(&node, &servers);
+
+    register(&client.1, "");
+    await_catalog(&servers[0].process, "123", 0);
+    (servers, node, client)
 }
 
 fn order(agent: &Agent, route: &str) {
@@ -127,6 +138,25 @@ fn a_read_waits_for_only_one_of_several_blocked_ports() {
 }
 
 #[test]
+fn a_connection_ends_when_its_data_is_not_acknowledged() {
+    in_own_network("unsynced::a_connection_ends_when_its_data_is_not_acknowledged", |net| {
+        let servers = three_with(net, PATIENT);
+        let node = net.node(4);
+        let home = home_on(&node, "c1").flag(format!("-retry-join={}", servers[0].node.address()));
+        let home = home.flag("-log-level=debug");
+        let client = home.start_alone();
+        wait_until("the client writes", || client.put("/v1/kv/a", "1").send().code == 200);
+
+        // The keep-alive would need up to 70 s, because the server's packets still arrive.
+        node.block_rpc("10.7.0.0/24");
+        client.put("/v1/kv/a", "2").patience(4 * WAIT_TIMEOUT).status(500);
+
+        let is_kernels_verdict = |line: &str| line.contains("RPC session ended") && line.contains("timed out");
+        wait_until("the kernel has ended it", || home.log().lines().any(is_kernels_verdict));
+    });
+}
+
+#[test]
 fn a_write_is_not_sent_to_a_server_that_is_known_to_be_silent() {
     in_own_network("unsynced::a_write_is_not_sent_to_a_server_that_is_known_to_be_silent", |net| {
         let servers = three_with(net, PATIENT);
@@ -153,12 +183,8 @@ fn a_write_is_not_sent_to_a_server_that_is_known_to_be_silent() {
 #[test]
 fn failing_instances_leave_discovery_although_the_rpc_port_is_blocked() {
     in_own_network("unsynced::failing_instances_leave_discovery_although_the_rpc_port_is_blocked", |net| {
-        let servers = three_with(net, PATIENT);
-        let node = net.node(4);
-        let (_home, client) = client_on(&node, &servers);
+        let (servers, node, (_home, client)) = with_instances(net);
         let server = &servers[0].process;
-        register(&client, "");
-        await_catalog(server, "123", 0);
 
         node.block_rpc("10.7.0.0/24");
         order(&client, "check/fail/service:1");
@@ -176,12 +202,8 @@ fn failing_instances_leave_discovery_although_the_rpc_port_is_blocked() {
 #[test]
 fn a_held_result_does_not_undo_the_report_of_a_recovery() {
     in_own_network("unsynced::a_held_result_does_not_undo_the_report_of_a_recovery", |net| {
-        let servers = three_with(net, PATIENT);
-        let node = net.node(4);
-        let (_home, client) = client_on(&node, &servers);
+        let (servers, node, (_home, client)) = with_instances(net);
         let server = &servers[0].process;
-        register(&client, "");
-        await_catalog(server, "123", 0);
 
         // Even a short failure in the catalog ends a session.
         for check in ["service:1", "service:2"] {
@@ -210,12 +232,8 @@ fn a_held_result_does_not_undo_the_report_of_a_recovery() {
 #[test]
 fn failing_instances_leave_discovery_although_udp_is_blocked_too() {
     in_own_network("unsynced::failing_instances_leave_discovery_although_udp_is_blocked_too", |net| {
-        let servers = three_with(net, PATIENT);
-        let node = net.node(4);
-        let (_home, client) = client_on(&node, &servers);
+        let (servers, node, (_home, client)) = with_instances(net);
         let server = &servers[0].process;
-        register(&client, "");
-        await_catalog(server, "123", 0);
 
         node.block_rpc("10.7.0.0/24");
         node.block_udp();
@@ -244,11 +262,7 @@ fn a_failure_is_reported_although_the_token_of_its_service_is_gone() {
 #[test]
 fn a_result_goes_to_another_server_if_one_is_silent() {
     in_own_network("unsynced::a_result_goes_to_another_server_if_one_is_silent", |net| {
-        let servers = three_with(net, PATIENT);
-        let node = net.node(4);
-        let (home, client) = client_on(&node, &servers);
-        register(&client, "");
-        await_catalog(&servers[0].process, "123", 0);
+        let (servers, node, (home, client)) = with_instances(net);
 
         let blocked = servers[server_in_use(&node, &client)].node.address();
         node.block_rpc(&format!("{blocked}/32"));

@@ -13,7 +13,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpSocket, TcpStream};
 
 use super::first_byte::{FirstByte, TLS};
-use super::serve::prepare;
+use super::serve::{TCP_KEEP_ALIVE, prepare};
 use super::stream::BoxedStream;
 use crate::gateways::Gateways;
 use crate::tls::rpc::Policy;
@@ -21,6 +21,9 @@ use crate::tls::rpc::Policy;
 /// A raft connection is closed if its data is not acknowledged within this time. Otherwise messages for a host that
 /// vanished would queue in the kernel for a quarter of an hour.
 const RAFT_UNACKNOWLEDGED: Duration = Duration::from_secs(5);
+/// The same for a session. Its keep-alive would not notice a firewall while the server's pings still arrive. The kernel
+/// repeats data after 25 s and then after 51 s. An idle connection must outlast the loss of one TCP keep-alive.
+const SESSION_UNACKNOWLEDGED: Duration = Duration::from_secs(2 * TCP_KEEP_ALIVE.as_secs() + 3);
 
 /// A second handle of a connection. The connection closes when both are dropped.
 pub(super) struct Reset(Option<Socket>);
@@ -65,8 +68,10 @@ impl Dialer {
             }
 
             let mut socket = self.connect(address).await?;
-            if kind == FirstByte::Raft {
-                platform::sockets::limit_unacknowledged(&socket, RAFT_UNACKNOWLEDGED)?;
+            match kind {
+                FirstByte::Raft => platform::sockets::limit_unacknowledged(&socket, RAFT_UNACKNOWLEDGED)?,
+                FirstByte::Session => platform::sockets::limit_unacknowledged(&socket, SESSION_UNACKNOWLEDGED)?,
+                _ => {}
             }
             let reset = Reset((kind == FirstByte::Session).then(|| SockRef::from(&socket).try_clone()).transpose()?);
 
