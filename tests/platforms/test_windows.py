@@ -127,6 +127,11 @@ class Alone(Case):
         wait_until("all have run", lambda: all(check["Output"] for check in agent.get("agent/checks").values()))
         self.assertEqual([check["Status"] for check in agent.get("agent/checks").values()], ["passing"] * 3)
 
+    def test_a_missing_program_is_refused_before_its_service_is_registered(self):
+        code, text = run(WINDOWS, "services", "run", "-name=web", "--", "no-such-program")
+        self.assertEqual(code, 1, text)
+        self.assertIn("executable file not found", text)
+
     def test_what_windows_lacks_is_refused(self):
         data = self.home / "data"
         for words, expected in [

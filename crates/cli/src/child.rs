@@ -4,7 +4,7 @@
 //! Not here: when to start or kill one.
 
 use std::ffi::OsStr;
-use std::path::{Path, is_separator};
+use std::path::is_separator;
 
 use platform::programs;
 use tokio::process::Command;
@@ -30,19 +30,14 @@ pub const BOUND: [&str; 2] = ["lock", "-bound-to"];
 
 /// Wraps a command so that its process gets SIGTERM when this one ends, even by `kill -9` or for lack of memory. Only
 /// the new process itself can ask the kernel for that signal. So it starts as this binary (`itself`) and then executes
-/// the program. `None` if the program does not exist: starting it directly gives the right error.
+/// the program. `None` if the program cannot be started: starting it directly gives the right error.
 pub fn bound(command: &Command, itself: &str) -> Option<Command> {
     let command = command.as_std();
     let program = command.get_program();
-    let exists = if program.as_encoded_bytes().contains(&b'/') {
-        Path::new(program).exists()
-    } else {
-        let path = std::env::var_os("PATH").unwrap_or_default();
-        std::env::split_paths(&path).any(|folder| folder.join(program).exists())
-    };
+
     let mut bound = Command::new(itself);
     bound.args(BOUND).arg(std::process::id().to_string()).arg("--").arg(program).args(command.get_args());
-    exists.then_some(bound)
+    programs::is_startable(program).then_some(bound)
 }
 
 /// Replaces this process with another program, which gets SIGTERM when `parent` ends. Returns only if that fails, with

@@ -38,12 +38,21 @@ mod tests {
     use tokio::io::AsyncReadExt as _;
     use tokio::process::Command;
 
-    use super::{Child, ending, pass_to_shell, shell};
+    use super::{Child, ending, is_startable, pass_to_shell, shell};
 
     fn line(text: &str) -> Command {
         let mut command = Command::new(shell(None));
         pass_to_shell(&mut command, text.as_ref());
         command
+    }
+
+    #[test]
+    fn only_a_program_that_exists_is_startable() {
+        let own = std::env::current_exe().unwrap();
+        let missing = own.with_file_name("missing");
+        let programs = [shell(None), own.as_os_str(), "no-such-program".as_ref(), missing.as_os_str()];
+
+        assert_eq!(programs.map(is_startable), [true, true, false, false]);
     }
 
     #[tokio::test]

@@ -56,16 +56,24 @@ pub fn supervise_as_init() -> Option<io::Result<u8>> {
 #[must_use]
 pub fn command(program: impl AsRef<OsStr>) -> Command {
     let program = program.as_ref();
+    find_in_path(program).map_or_else(|| Command::new(program), Command::new)
+}
+
+/// Whether [`command`] finds this program. After `PATH`, it looks next to this binary and in the folders of Windows.
+#[must_use]
+pub fn is_startable(program: &OsStr) -> bool {
+    let own = std::env::current_exe().ok().and_then(|own| own.parent().map(Path::to_owned));
+    let system = std::env::var_os("SystemRoot").map(PathBuf::from).map(|root| [root.join("System32"), root]);
+    let mut others = own.into_iter().chain(system.into_iter().flatten());
+
+    find_in_path(program).is_some() || others.any(|folder| find(program, folder.as_os_str(), ".exe").is_some())
+}
+
+fn find_in_path(program: &OsStr) -> Option<PathBuf> {
     let directories = std::env::var_os("PATH").unwrap_or_default();
     let extensions = std::env::var("PATHEXT").unwrap_or_else(|_| DEFAULT_EXTENSIONS.to_owned());
 
-    find(program, &directories, &extensions).map_or_else(|| Command::new(program), Command::new)
-}
-
-/// Always `true`: Windows also looks in folders that are not in `PATH`, so only the start can tell.
-#[must_use]
-pub fn is_startable(_program: &OsStr) -> bool {
-    true
+    find(program, &directories, &extensions)
 }
 
 /// Compat: Go tries each extension in each directory. Rust would try only `.exe`, and miss `npm.cmd`.
