@@ -65,7 +65,12 @@ pub(crate) async fn open(runtime: &Runtime, node_id: &str, tls: Members) -> Resu
     let stored = DATA_DIRECTORY.run(move || files.stored()).await?;
     let invitation = match (read_invitation(runtime).await, &stored) {
         // A member needs no invitation, so its file may be gone.
-        (Err(_), Some(_)) => None,
+        (Err(error), Some(stored)) => {
+            if stored.grant.may_be_forgotten {
+                tracing::warn!(target: "agent.cluster", error, "if the cluster forgets this host, it cannot join again by itself");
+            }
+            None
+        }
         (read, _) => read?,
     };
     let host = host(runtime, node_id, invitation);

@@ -811,6 +811,23 @@ fn a_forgotten_host_leaves_gossip_and_returns_with_the_invitation_that_was_paste
 }
 
 #[test]
+fn a_damaged_copy_of_the_invitation_is_reported_and_join_writes_it_again() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let invitation = founder.invite(&["-group=web", "-uses=0", "-forget-after=1h"]);
+    let host = Host::new("web-1");
+    host.set_up("join", &[&invitation]).unwrap();
+
+    let file = host.home.data_dir().join("identity/invitation");
+    let intact = fs::read(&file).unwrap();
+    fs::write(&file, &intact[..20]).unwrap();
+    let _agent = host.start();
+    host.home.logged("it cannot join again by itself");
+
+    host.set_up("join", &[&invitation]).unwrap();
+    assert_eq!(fs::read(&file).unwrap(), intact);
+}
+
+#[test]
 fn a_cluster_that_was_set_up_by_hand_bars_the_node_id() {
     let members = Fixture::servers(3).start_for_faults();
     let address = format!("-http-addr={}", members[0].1.http);
