@@ -138,6 +138,7 @@ fn explain(invocation: &mut Invocation<'_>) -> Exit {
         }
         if has_leader && !is_refreshed && rows.iter().any(may_have_old_output) {
             invocation.io.complain("Not all hosts have sent their current outputs, so these can be minutes old.");
+            own_instances(invocation, service).into_iter().for_each(|line| invocation.io.complain(line));
         }
     }
     Ok(if rows.iter().any(|row| row.returned) { 0 } else { NONE })
@@ -245,7 +246,7 @@ mod tests {
         assert_eq!((none.code, none.out.as_str()), (2, ""));
         assert!(none.err.starts_with("No instance of this service is registered"), "{}", none.err);
         assert_eq!(
-            agent.lines(),
+            Vec::from_iter(agent.lines().into_iter().filter(|line| !line.starts_with("GET /v1/agent/"))),
             [
                 "GET /v1/health/explain/web%2Fx?passing=true&refresh=&tag=v2",
                 "GET /v1/health/explain/web?tag=v3",

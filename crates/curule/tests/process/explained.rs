@@ -137,7 +137,7 @@ fn the_command_shows_the_current_outputs_of_all_hosts() {
     wait_until("all hosts answer within a second", || explain() == line.repeat(3) + dns);
 
     hosts[2].signal(Signal::SIGSTOP);
-    assert!(explain().ends_with("these can be minutes old.\n"));
+    assert!(explain().ends_with(&format!("these can be minutes old.\nAt this agent, web is registered.\n{line}")));
 }
 
 #[test]
