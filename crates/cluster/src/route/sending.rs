@@ -23,6 +23,8 @@ const OVERDUE: Duration = Duration::from_secs(3);
 const LISTENING_TIMEOUT: Duration = Duration::from_secs(1);
 /// A server that thaws may gossip before it answers.
 const THAW_WAIT: Duration = Duration::from_secs(1);
+/// The pause before a write that was sent probes its silent server again.
+const REACH_PAUSE: Duration = Duration::from_secs(2);
 const PING_PAUSE: Duration = Duration::from_millis(100);
 
 /// An attempt at the server with this address.
@@ -144,6 +146,14 @@ impl<'a> Sending<'a> {
                 Box::pin(sleep(router.least_wait())).await;
             }
             self.until_lost().await;
+
+            let waiting = self.servers().filter(|_| self.stays() && sent.is_some_and(Sent::may_have_happened));
+            while let Some(servers) = waiting
+                && Box::pin(servers.is_within_reach(&route.client, address)).await
+            {
+                Box::pin(sleep(REACH_PAUSE)).await;
+                self.until_lost().await;
+            }
         };
 
         tokio::select! {

@@ -157,6 +157,25 @@ fn a_connection_ends_when_its_data_is_not_acknowledged() {
 }
 
 #[test]
+fn a_write_outlasts_a_short_block_of_all_ports() {
+    in_own_network("unsynced::a_write_outlasts_a_short_block_of_all_ports", |net| {
+        let servers = three_with(net, PATIENT);
+        let node = net.node(4);
+        let (_home, client) = client_on(&node, &servers);
+        client.put("/v1/kv/a", "1").status(200);
+
+        node.block_rpc("10.7.0.0/24");
+        std::thread::scope(|scope| {
+            scope.spawn(|| client.put("/v1/kv/a", "2").expect(200, "true"));
+
+            // The kernel repeats the write after 7 s and 13 s. At a silent server, it would be given up after 11 s.
+            std::thread::sleep(Duration::from_millis(7500));
+            node.unblock_rpc();
+        });
+    });
+}
+
+#[test]
 fn a_write_is_not_sent_to_a_server_that_is_known_to_be_silent() {
     in_own_network("unsynced::a_write_is_not_sent_to_a_server_that_is_known_to_be_silent", |net| {
         let servers = three_with(net, PATIENT);

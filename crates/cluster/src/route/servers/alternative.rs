@@ -112,6 +112,14 @@ impl Servers {
         }
     }
 
+    /// Whether this server gossips and takes connections. After a block has ended, other servers answer first, because
+    /// the kernel may wait for seconds before it sends the data of an old connection again.
+    pub(crate) async fn is_within_reach(&self, client: &RpcClient, server: SocketAddr) -> bool {
+        let probe = client.pool.port_of(server, LISTENING_TIMEOUT);
+        self.addresses(|known| known.is_alive).contains(&server)
+            && self.0.alternative.port.run(server, MEMORY, probe).await == Port::Open
+    }
+
     async fn port_of(&self, client: &RpcClient, server: SocketAddr) -> Port {
         self.0.alternative.port.run(server, LISTENING_MEMORY, client.pool.port_of(server, LISTENING_TIMEOUT)).await
     }
