@@ -3,7 +3,9 @@
 //! Invariants: an attempt ends when the router considers its server lost. At a client agent, another server must answer
 //! too. An attempt that was abandoned says whether it may have been sent.
 
+use std::future::pending;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
@@ -23,8 +25,6 @@ const OVERDUE: Duration = Duration::from_secs(3);
 const LISTENING_TIMEOUT: Duration = Duration::from_secs(1);
 /// A server that thaws may gossip before it answers.
 const THAW_WAIT: Duration = Duration::from_secs(1);
-/// The pause before a write that was sent probes its silent server again.
-const REACH_PAUSE: Duration = Duration::from_secs(2);
 const PING_PAUSE: Duration = Duration::from_millis(100);
 
 /// An attempt at the server with this address.
@@ -77,12 +77,14 @@ impl<'a> Sending<'a> {
         if let Path::Client(servers) = self.path { Some(servers) } else { None }
     }
 
-    /// Whether this call leaves a lost server only for one that answers. Prompt and urgent callers have a fallback. That
-    /// of a token lookup is a refusal, so it is worth the wait.
+    /// That of a token lookup is a refusal, so it does not count.
+    fn has_fallback(&self) -> bool {
+        self.route.is_urgent || self.route.is_prompt && !self.route.is_token_lookup
+    }
+
+    /// Whether this call leaves a lost server only for one that answers.
     fn stays(&self) -> bool {
-        let route = self.route;
-        let has_fallback = route.is_urgent || route.is_prompt && !route.is_token_lookup;
-        route.servers().is_some() && !has_fallback
+        self.route.servers().is_some() && !self.has_fallback()
     }
 
     /// Fails if this server should not get the call.
@@ -138,6 +140,40 @@ impl<'a> Sending<'a> {
 
     /// Returns when the attempt is to be abandoned.
     async fn given_up(&self, sent: Option<&Sent>) {
+        let Sending { route, address, .. } = *self;
+        let pings = self.pings().filter(|_| sent.is_some() && !self.has_fallback());
+        let dropping = pings.map(|pings| Box::pin(pings.until_dropping(&route.client, address)));
+
+        let mut doubted = pin!(self.doubted());
+        let was_dropping = tokio::select! {
+            () = &mut doubted => false,
+            Some(()) = OptionFuture::from(dropping) => true,
+        };
+        if was_dropping {
+            doubted.await;
+        }
+
+        if !sent.is_some_and(Sent::may_have_happened) {
+            return;
+        }
+        if let Some(pings) = pings.filter(|_| was_dropping)
+            && Box::pin(pings.takes_connections(&route.client, address)).await
+        {
+            // The block has ended. The kernel will repeat the write, or end the connection.
+            return pending().await;
+        }
+
+        // Giving it up resets the session, on which other calls may stay.
+        if let Some(servers) = self.servers().filter(|_| route.is_urgent) {
+            Box::pin(until_reset_is_useful(servers, &route.client, address)).await;
+        }
+        if route.is_urgent && route.client.versions.lacks_fence(address) {
+            Box::pin(until_closed(&route.client, address)).await;
+        }
+    }
+
+    /// Returns when this server seems lost, silent or deposed.
+    async fn doubted(&self) {
         let Sending { route, router, address, .. } = *self;
         let watched = self.servers().filter(|_| route.is_urgent);
         let silence = watched.map(|servers| servers.until_silent(&route.client, address));
@@ -146,29 +182,12 @@ impl<'a> Sending<'a> {
                 Box::pin(sleep(router.least_wait())).await;
             }
             self.until_lost().await;
-
-            let waiting = self.servers().filter(|_| self.stays() && sent.is_some_and(Sent::may_have_happened));
-            while let Some(servers) = waiting
-                && Box::pin(servers.is_within_reach(&route.client, address)).await
-            {
-                Box::pin(sleep(REACH_PAUSE)).await;
-                self.until_lost().await;
-            }
         };
 
         tokio::select! {
             () = lost => {}
             Some(()) = OptionFuture::from(silence) => {}
             Some(()) = OptionFuture::from(self.deposed()) => {}
-        }
-
-        let may_arrive_late = route.is_urgent && sent.is_some_and(Sent::may_have_happened);
-        // Giving it up resets the session, on which other calls may stay.
-        if let Some(servers) = self.servers().filter(|_| may_arrive_late) {
-            Box::pin(until_reset_is_useful(servers, &route.client, address)).await;
-        }
-        if may_arrive_late && route.client.versions.lacks_fence(address) {
-            Box::pin(until_closed(&route.client, address)).await;
         }
     }
 
@@ -228,7 +247,7 @@ impl<'a> Sending<'a> {
     async fn overdue(&self, expected: Duration) {
         sleep(expected + OVERDUE).await;
         if !self.path.view(|view| self.router.has_alternative(view, self.address)) {
-            std::future::pending().await
+            pending().await
         }
     }
 }

@@ -176,6 +176,56 @@ fn a_write_outlasts_a_short_block_of_all_ports() {
 }
 
 #[test]
+fn a_forwarded_write_outlasts_a_block_that_ends_with_another_leader() {
+    in_own_network("unsynced::a_forwarded_write_outlasts_a_block_that_ends_with_another_leader", |net| {
+        let servers = three_with(net, PATIENT);
+        let [old, follower, next] = [0, 1, 2].map(|at| &servers[at]);
+        make_leader(&old.process);
+        wait_until("the follower forwards", || follower.process.put("/v1/kv/a", "1").send().code == 200);
+
+        follower.node.block_rpc(&old.node.address().to_string());
+        std::thread::scope(|scope| {
+            scope.spawn(|| follower.process.put("/v1/kv/a", "2").expect(200, "true"));
+
+            // The kernel repeats the write after 7 s and 13 s.
+            std::thread::sleep(Duration::from_millis(7500));
+            follower.node.unblock_rpc();
+            make_leader(&next.process);
+        });
+    });
+}
+
+#[test]
+fn a_read_does_not_wait_for_old_connections_after_a_block() {
+    in_own_network("unsynced::a_read_does_not_wait_for_old_connections_after_a_block", |net| {
+        let servers = three_with(net, PATIENT);
+        let node = net.node(4);
+        let (home, client) = client_on(&node, &servers);
+        let moves = || home.log().matches("the server in use does not answer").count();
+
+        // To leave a server, the agent pings the others.
+        node.block_rpc(&servers[server_in_use(&node, &client)].node.address().to_string());
+        client.get("/v1/catalog/nodes?stale").status(200);
+        node.unblock_rpc();
+        wait_until("all its data has arrived", || {
+            let sockets = node.run("ss -Htn state established dport :8300");
+            sockets.lines().all(|line| line.split_whitespace().nth(1) == Some("0"))
+        });
+
+        let before = moves();
+        node.block_rpc("10.7.0.0/24");
+        std::thread::scope(|scope| {
+            scope.spawn(|| client.get("/v1/catalog/nodes?stale").patience(2 * WAIT_TIMEOUT).status(200));
+
+            // The kernel repeats the read after 13 s and 27 s, and the pings of the others 2 s later.
+            std::thread::sleep(Duration::from_secs(18));
+            node.unblock_rpc();
+        });
+        wait_until("the read has moved", || moves() > before);
+    });
+}
+
+#[test]
 fn a_write_is_not_sent_to_a_server_that_is_known_to_be_silent() {
     in_own_network("unsynced::a_write_is_not_sent_to_a_server_that_is_known_to_be_silent", |net| {
         let servers = three_with(net, PATIENT);

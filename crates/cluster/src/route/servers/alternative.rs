@@ -12,11 +12,10 @@ use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use net::rpc::Port;
-use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::Servers;
-use super::per_server::PerServer;
+use super::per_server::Shared;
 use crate::rpc::{self, RpcClient};
 
 /// It includes a new connection to a busy server.
@@ -32,34 +31,6 @@ const LISTENING_MEMORY: Duration = Duration::from_secs(3);
 pub(super) struct Probes {
     has_other: Shared<bool>,
     port: Shared<Port>,
-}
-
-/// The last result of one kind of probe, for each server.
-#[derive(Debug)]
-struct Shared<T>(PerServer<Last<T>>);
-
-/// The lock is held during the probe.
-type Last<T> = Mutex<Option<(Instant, T)>>;
-
-impl<T> Default for Shared<T> {
-    fn default() -> Self {
-        Shared(PerServer::default())
-    }
-}
-
-impl<T: Copy> Shared<T> {
-    async fn run(&self, server: SocketAddr, memory: Duration, probe: impl Future<Output = T>) -> T {
-        let is_fresh = |(at, _): &(Instant, T)| at.elapsed() < memory;
-        let last = self.0.entry(server, |last| last.try_lock().is_ok_and(|last| last.as_ref().is_some_and(is_fresh)));
-
-        let mut last = last.lock().await;
-        if let Some((_, known)) = last.filter(is_fresh) {
-            return known;
-        }
-
-        let result = probe.await;
-        last.insert((Instant::now(), result)).1
-    }
 }
 
 impl Servers {
@@ -110,14 +81,6 @@ impl Servers {
         if port != Port::Silent || !client.pool.is_connecting(server) {
             pending().await
         }
-    }
-
-    /// Whether this server gossips and takes connections. After a block has ended, other servers answer first, because
-    /// the kernel may wait for seconds before it sends the data of an old connection again.
-    pub(crate) async fn is_within_reach(&self, client: &RpcClient, server: SocketAddr) -> bool {
-        let probe = client.pool.port_of(server, LISTENING_TIMEOUT);
-        self.addresses(|known| known.is_alive).contains(&server)
-            && self.0.alternative.port.run(server, MEMORY, probe).await == Port::Open
     }
 
     async fn port_of(&self, client: &RpcClient, server: SocketAddr) -> Port {

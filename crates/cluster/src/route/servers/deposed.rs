@@ -8,10 +8,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, OptionFuture};
+use net::rpc::Port;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Servers;
-use super::per_server::PerServer;
+use super::per_server::{PerServer, Shared};
 use crate::Backoff;
 use crate::rpc::{self, RpcClient};
 
@@ -25,9 +26,12 @@ const AFTERMATH: Duration = Duration::from_secs(3);
 /// The pauses between the questions of a new agent for the leader.
 const FIRST_LEADER: Backoff = Backoff::millis(500, 30_000);
 
-/// The last ping of each server.
+/// The last ping of each server, and the last probe of its port.
 #[derive(Debug, Default)]
-pub(crate) struct Pings(PerServer<Ping>);
+pub(crate) struct Pings {
+    last: PerServer<Ping>,
+    pub(super) ports: Shared<Port>,
+}
 
 #[derive(Debug, Default)]
 struct Ping {
@@ -40,7 +44,7 @@ struct Ping {
 impl Pings {
     /// Whether a further write should wait for a ping. After an idle time, one write goes ahead without that.
     pub(crate) fn doubts(&self, client: &RpcClient, server: SocketAddr) -> bool {
-        let is_unanswered = self.0.is(server, |ping| ping.is_unanswered.load(Ordering::Relaxed));
+        let is_unanswered = self.last.is(server, |ping| ping.is_unanswered.load(Ordering::Relaxed));
         is_unanswered || client.pool.has_write_in_silence(server, PATIENCE)
     }
 
@@ -64,7 +68,7 @@ impl Pings {
 
     /// Returns `false` if the server is silent. A refused connection is an answer.
     pub(crate) async fn ping(&self, client: &RpcClient, server: SocketAddr) -> bool {
-        let shared = self.0.entry(server, |_| false);
+        let shared = self.last.entry(server, |_| false);
 
         let mut ended = shared.ended.lock().await;
         if ended.is_none_or(|at| at.elapsed() >= PATIENCE) {
@@ -151,6 +155,7 @@ impl Servers {
             tokio::select! {
                 () = self.0.pings.until_silent(client, server, deposed) => {}
                 never = self.watch_for_stall(client, server) => match never {},
+                never = self.reconnect_after_block(client, server) => match never {},
             }
 
             self.failed(server);

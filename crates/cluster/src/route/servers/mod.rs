@@ -3,6 +3,7 @@
 //! A client agent has one such list. A server has one for each other datacenter (`datacenters.rs`).
 
 mod alternative;
+mod block;
 mod cut_off;
 mod datacenters;
 mod deposed;
