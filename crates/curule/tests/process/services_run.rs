@@ -148,6 +148,26 @@ fn a_replaced_run_leaves_its_successor_alone() {
 }
 
 #[test]
+fn a_plain_registration_takes_the_id_over_only_with_another_port() {
+    let home = Home::dev();
+    let agent = home.start();
+    let mut run = Run::start(&home, agent.http, "run", &["-name=web", "-port=80", "-drain=0s"], PROGRAM);
+    await_passing(&agent, 80);
+    let checks_after = |service| {
+        agent.put("/v1/agent/service/register", service).status(200);
+        agent.get("/v1/agent/checks").json().as_object().unwrap().len()
+    };
+
+    assert_eq!(checks_after(r#"{"Name": "web", "Port": 80, "Tags": ["new"]}"#), 1);
+    assert_eq!(checks_after(r#"{"Name": "web", "Port": 81}"#), 0);
+    wait_until("the run notices", || run.errors().contains("has replaced"));
+
+    run.signal(Signal::SIGTERM);
+    assert_eq!(run.exit_code(), Some(7));
+    assert_eq!(agent.get("/v1/agent/service/web").status(200).json()["Port"], 81);
+}
+
+#[test]
 fn a_killed_run_ends_its_program_and_its_instance() {
     let home = Home::dev();
     let agent = home.start();

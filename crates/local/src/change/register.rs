@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use state::Error;
 use state::catalog::NodeService;
-use state::health::{HealthCheck, SERVICE_MAINTENANCE};
+use state::health::{HealthCheck, PROGRAM_RUNS, SERVICE_MAINTENANCE};
 use wire::duration::GoDuration;
 
 use super::draft::{Draft, NewCheck, Touch};
@@ -34,6 +34,8 @@ impl Draft {
         let mut service = definition.node_service();
         service.imply_addresses();
         let service = Arc::new(service);
+        let replace_checks = replace_checks || self.local.runs_other_program(&service);
+
         self.put_service(Arc::clone(&service), token, source, false);
         self.put_checks(&service, definition.all_checks().cloned().collect(), token, source, replace_checks)?;
         let Some(mut sidecar) = sidecar else { return Ok(()) };
@@ -162,6 +164,17 @@ impl Draft {
 }
 
 impl Local {
+    /// Whether `services run` has this ID for a program that listens elsewhere. Its checks would fail the new instance, and
+    /// then remove it.
+    fn runs_other_program(&self, new: &NodeService) -> bool {
+        let is_elsewhere = |old: &NodeService| {
+            (old.port, &old.address, &old.socket_path) != (new.port, &new.address, &new.socket_path)
+        };
+
+        self.service(&new.id).is_some_and(|own| is_elsewhere(&own.written))
+            && self.checks_of(&new.id).any(|own| own.check.check_id.starts_with(PROGRAM_RUNS))
+    }
+
     /// A check as the catalog shows it before its first result.
     pub(super) fn shown_check(&self, check: &CheckType, service: Option<&NodeService>) -> HealthCheck {
         HealthCheck {

@@ -47,6 +47,8 @@ pub const CRITICAL: &str = "critical";
 pub const NODE_MAINTENANCE: &str = "_node_maintenance";
 /// The id prefix of service maintenance checks. The service id follows.
 pub const SERVICE_MAINTENANCE: &str = "_service_maintenance:";
+/// The id prefix of the check that `services run` keeps passing while its program runs.
+pub const PROGRAM_RUNS: &str = "_run:";
 
 /// Whether a check stands for maintenance mode.
 #[must_use]

@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use state::health::PROGRAM_RUNS;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -49,7 +50,7 @@ pub(super) struct Presence {
 impl Presence {
     pub(super) fn new(mut body: Value) -> Self {
         let id = id_of(&body).to_owned();
-        let check_id = format!("_run:{id}:{:08x}", rand::random::<u32>());
+        let check_id = format!("{PROGRAM_RUNS}{id}:{:08x}", rand::random::<u32>());
         let check = json!({
             "CheckID": check_id,
             "Name": "The program runs",
