@@ -2,6 +2,7 @@
 //!
 //! Not here: the rules (`state::member`), and the servers' side (`cluster::features::member`).
 
+mod expulsion;
 mod files;
 mod joining;
 mod leading;

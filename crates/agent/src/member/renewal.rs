@@ -28,7 +28,7 @@ use crate::Agent;
 use crate::pool::resolve_servers;
 use crate::tokens::Successor;
 
-const LOG: &str = "agent.cluster";
+pub(super) const LOG: &str = "agent.cluster";
 const TICK: Duration = Duration::from_secs(1);
 /// A server looks more often, because it closes the connections of expelled hosts.
 const SERVER_TICK: Duration = Duration::from_millis(200);
@@ -49,11 +49,14 @@ impl Membership {
 
         tokio::select! {
             () = self.keep_renewed(agent) => {}
+            () = self.until_expelled_elsewhere(agent) => {}
             () = self.follow_state(agent) => {}
-            () = agent.stopped() => {}
+            () = agent.stopped() => return,
         }
+        self.withdraw(agent).await;
     }
 
+    /// Returns when this host is expelled.
     async fn keep_renewed(&self, agent: &Agent) {
         let mut confirmed = None;
         let mut attempts = 0;
@@ -99,7 +102,6 @@ impl Membership {
                 let _ = timeout(FUTILE.pause(attempts, rand::random()), self.woken.notified()).await;
             }
         }
-        self.withdraw(agent).await;
     }
 
     fn knows_newer(&self, agent: &Agent, grant: &Grant) -> bool {
@@ -123,9 +125,12 @@ impl Membership {
         }
     }
 
+    pub(super) fn renewal_request(&self, stored: &Stored) -> Enroll {
+        Enroll { host: self.host.applicant.clone(), generation: stored.grant.generation, ..Enroll::default() }
+    }
+
     async fn renew(&self, agent: &Agent, before: &Stored) -> Result<(), String> {
-        let request =
-            Enroll { host: self.host.applicant.clone(), generation: before.grant.generation, ..Enroll::default() };
+        let request = self.renewal_request(before);
         let known = known_servers(agent, &before.grant);
         let mut answer = ask(&known, &self.tls, self.host.source, &request).await;
 
@@ -138,7 +143,7 @@ impl Membership {
         let stored = match (answer?, &self.host.invitation) {
             (Enrolled::Granted(grant), _) => Stored { grant: *grant, seeds: before.seeds.clone(), expelled: false },
             (Enrolled::Refused(Refusal::Expelled), _) => {
-                self.replace_stored(Arc::new(Stored { expelled: true, ..before.clone() }));
+                self.note_expulsion();
                 return Err(Refusal::Expelled.to_string());
             }
             (Enrolled::Refused(Refusal::NotAMember), Some(ticket)) => join(&self.host, ticket, || Ok(())).await?,
@@ -146,22 +151,6 @@ impl Membership {
             (Enrolled::Admissible(_), _) => return Err("the server has sent no certificate".to_owned()),
         };
         self.adopt(agent, before, stored).await
-    }
-
-    /// An expelled host serves nothing more, even after a restart. It also stops gossiping, because a successor may need
-    /// its name. It sends no leave, which others would apply to that successor.
-    async fn withdraw(&self, agent: &Agent) {
-        tracing::error!(target: LOG, "{}", Refusal::Expelled);
-        agent.stop_gossip();
-
-        if let Some(server) = agent.cluster().server() {
-            server.withhold_state();
-        }
-        if let Some(answers) = agent.cluster().client_answers() {
-            answers.handle(answers::Input::Expelled);
-            agent.shared.servers_changed.notify_one();
-        }
-        self.store(agent, self.stored()).await;
     }
 
     /// Where the invitation and the configuration lead. The ports in `retry_join` are those of gossip.
@@ -211,7 +200,7 @@ impl Membership {
         Ok(())
     }
 
-    async fn store(&self, agent: &Agent, stored: Arc<Stored>) {
+    pub(super) async fn store(&self, agent: &Agent, stored: Arc<Stored>) {
         let files = self.host.files.clone();
         let key = self.key.pem().clone();
         let write = move || {
@@ -278,7 +267,7 @@ fn resolve_default_token(agent: &Agent) {
 }
 
 /// The other servers that gossip sees, by their addresses for RPC.
-fn live_servers(agent: &Agent) -> Vec<SocketAddr> {
+pub(super) fn live_servers(agent: &Agent) -> Vec<SocketAddr> {
     let members = agent.lan_view().unwrap_or_default();
     let own = &agent.settings().node_name;
     let alive = members.iter().filter(|member| member.status == MemberStatus::Alive && member.name != *own);

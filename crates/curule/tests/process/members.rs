@@ -576,6 +576,38 @@ fn after_a_lost_majority_a_client_agent_lists_the_peers_and_expel_waits_for_no_l
 }
 
 #[test]
+fn a_lost_majority_learns_of_its_expulsion_although_it_has_elected_a_leader() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let lost = ["s2", "s3"].map(|name| founder.add(name, &["-server"]));
+    founder.await_healthy_voters(&founder.agent, 3);
+    let lost = lost.map(|(host, agent)| {
+        agent.crash();
+        host
+    });
+
+    let Founder { host, agent, token } = founder;
+    agent.crash();
+    host.prepare_recovery();
+    let founder = Founder { agent: host.start(), host, token };
+    for name in ["s2", "s3"] {
+        wait_until("it is expelled", || founder.order(&["cluster", "expel", name]).is_ok());
+    }
+
+    // The two get their certificates from their own leader.
+    let Founder { host, agent, token } = founder;
+    agent.crash();
+    let returned = lost.each_ref().map(Host::start);
+    let write = |agent: &Process| agent.put("/v1/kv/a", "1").header("X-Consul-Token", &token).send();
+    wait_until("they have a leader", || returned.iter().all(|agent| write(agent).code == 200));
+    std::thread::sleep(Duration::from_secs(2));
+
+    let _survivor = host.start();
+    for agent in &returned {
+        wait_until("it knows of its expulsion", || write(agent).text().contains("was expelled"));
+    }
+}
+
+#[test]
 fn a_host_that_has_lost_its_data_replaces_its_old_key() {
     let founder = Founder::new(Host::new("s1"), &[]);
     Host::new("c1").set_up("join", &[&founder.invite(&[])]).unwrap();
@@ -700,6 +732,28 @@ fn the_command_that_a_restore_prints_brings_client_agents_back() {
     founder.agent.crash();
     curule(&words).unwrap();
     restored.await_current(&restored.agent, "c1");
+}
+
+#[test]
+fn a_backup_that_is_restored_at_a_servers_address_expels_no_running_server() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let (_kept_host, kept) = founder.add("s2", &["-server"]);
+    let (lost_host, lost) = founder.add("s3", &["-server"]);
+    founder.await_healthy_voters(&founder.agent, 3);
+    let backup = founder.host.home.path().join("backup.snap").display().to_string();
+    founder.order(&["snapshot", "save", &backup]).unwrap();
+
+    lost.crash();
+    wait_until("gossip has given it up", || founder.get(&kept, "/v1/agent/members").text().contains(r#""Status":4"#));
+    let machine = Host::new("s9");
+    machine.home.write("etc/same.hcl", &format!("ports {{ server = {} }}", lost_host.rpc_port));
+    machine.set_up("init", &["-restore", &backup]).unwrap();
+    let restored = Founder { agent: machine.start(), host: machine, token: founder.token.clone() };
+    wait_until("it takes writes", || restored.order(&["kv", "put", "a", "1"]).is_ok());
+
+    // The others ask an absent server every 5 s.
+    std::thread::sleep(Duration::from_secs(7));
+    founder.order(&["kv", "put", "a", "1"]).unwrap();
 }
 
 #[test]

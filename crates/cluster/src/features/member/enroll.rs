@@ -30,6 +30,8 @@ pub struct Enroll {
     /// The generation of the keys that it uses.
     pub generation: u64,
     pub voucher: Option<Voucher>,
+    /// Only asks whether the host is still a member. An older server renews its certificate instead.
+    pub is_inquiry: bool,
     /// The server that has the host's connection sets these two.
     pub certificate: Bytes,
     #[serde(with = "acl::secret::exposed")]
@@ -49,7 +51,7 @@ pub struct Voucher {
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Enrolled {
     Granted(Box<Grant>),
-    /// The answer to a trial, with the cluster's ID.
+    /// The answer to a trial or an inquiry, with the cluster's ID.
     Admissible(String),
     Refused(Refusal),
 }
@@ -107,6 +109,10 @@ impl Endpoint for Enroll {
             for policy in invitation.deleted_policies(&state) {
                 tracing::warn!(target: "agent.server.cluster", node = self.host.name, policy, "the invitation names a deleted policy");
             }
+        }
+
+        if self.is_inquiry {
+            return Ok(Enrolled::Admissible(authority.cluster.clone()));
         }
         self.renew(server, key, shown).await
     }
