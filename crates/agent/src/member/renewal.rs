@@ -140,6 +140,12 @@ impl Membership {
             answer = ask(&seeded, &self.tls, self.host.source, &request).await.or(answer);
         }
 
+        if answer.is_err()
+            && let Some(newer) = self.stored_by_join(before).await
+        {
+            return self.adopt(agent, before, newer).await;
+        }
+
         let stored = match (answer?, &self.host.invitation) {
             (Enrolled::Granted(grant), _) => Stored { grant: *grant, seeds: before.seeds.clone(), expelled: false },
             (Enrolled::Refused(Refusal::Expelled), _) => {
@@ -151,6 +157,18 @@ impl Membership {
             (Enrolled::Admissible(_), _) => return Err("the server has sent no certificate".to_owned()),
         };
         self.adopt(agent, before, stored).await
+    }
+
+    /// A newer grant that `cluster join` has stored beside this agent. After a restore, only that has the servers' root.
+    async fn stored_by_join(&self, own: &Stored) -> Option<Stored> {
+        let files = self.host.files.clone();
+        let read = DATA_DIRECTORY.run(move || Some((files.key().ok()??, files.stored().ok()??)));
+        let (key, stored) = timeout(STORE_WAIT, read).await.ok()??;
+
+        let is_own = key.public_digest() == self.key.public_digest() && !stored.expelled;
+        // If this agent could not store its grant, the file has an older one.
+        let is_newer = stored != *own && stored.grant.dates >= own.grant.dates && self.unsaved.lock().is_none();
+        (is_own && is_newer).then_some(stored)
     }
 
     /// Where the invitation and the configuration lead. The ports in `retry_join` are those of gossip.

@@ -735,6 +735,24 @@ fn the_command_that_a_restore_prints_brings_client_agents_back() {
 }
 
 #[test]
+fn a_running_agent_follows_a_backup_with_an_older_root_after_join() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let (host, client) = founder.add("c1", &["-service=web"]);
+    let backup = founder.host.home.path().join("backup.snap").display().to_string();
+    founder.order(&["snapshot", "save", &backup]).unwrap();
+    founder.order(&["cluster", "rotate"]).unwrap();
+    founder.agent.crash();
+
+    let machine = Host::new("s9");
+    machine.set_up("init", &["-restore", &backup]).unwrap();
+    let restored = Founder { agent: machine.start(), host: machine, token: founder.token };
+    wait_until("it takes writes", || restored.order(&["kv", "put", "a", "1"]).is_ok());
+
+    host.set_up("join", &[&restored.invite(&[])]).unwrap();
+    wait_until("the agent uses the new server", || restored.get(&client, "/v1/kv/a").code == 200);
+}
+
+#[test]
 fn a_backup_that_is_restored_at_a_servers_address_expels_no_running_server() {
     let founder = Founder::new(Host::new("s1"), &[]);
     let (_kept_host, kept) = founder.add("s2", &["-server"]);
