@@ -34,7 +34,7 @@ fn join(invocation: &mut Invocation<'_>, ticket: &Ticket) -> Result<(), String> 
 
     let host = super::host(&place.runtime, &place.node_id, None);
     let former = place.files().stored()?.map(|stored| stored.grant);
-    let grant = block_on(agent::member::join(&host, ticket, || place.store_node_id()))?.grant;
+    let grant = block_on(agent::member::join(&host, ticket, || place.claim()))?.grant;
     require_same_host(ticket, &grant)?;
     super::check(&place.runtime, &place.node_id, &grant)?;
 
@@ -54,7 +54,7 @@ fn join(invocation: &mut Invocation<'_>, ticket: &Ticket) -> Result<(), String> 
         ));
     }
 
-    // A running agent that has lost touch, as after a restore, does not find the new root or servers by itself.
+    // After a restore, a running agent may need many seconds to notice that its servers are gone.
     let is_in_touch = |former: &Grant| former.root == grant.root && former.servers == grant.servers;
     let has_new_permissions = is_used && former.as_ref().is_some_and(|former| former.invitation != grant.invitation);
     if has_new_permissions && has_same_settings && former.as_ref().is_some_and(is_in_touch) {

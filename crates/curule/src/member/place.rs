@@ -1,10 +1,13 @@
 //! Where `cluster init` and `cluster join` set a host up: its directories, and `cluster.hcl`.
 //!
-//! Invariants: making a [`Place`] writes nothing. It fails unless an agent would start with the file.
+//! Invariants: making a [`Place`] writes nothing. It fails unless an agent would start with the file. Of two commands
+//! that overlap, only one writes a node ID and a key.
 
 #![expect(clippy::disallowed_methods, reason = "runs in the command line")]
 
+use std::cell::OnceCell;
 use std::fmt::Write as _;
+use std::fs::{File, TryLockError};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -20,6 +23,7 @@ use super::SECURED;
 use crate::node_id;
 
 const FILE: &str = "cluster.hcl";
+const LOCK: &str = "setup.lock";
 const HEADER: &str = "# Written by `curule cluster`. It has no secret. Put your own settings into another file.\n";
 const DEFAULT_CONFIG_DIR: &str = "/etc/consul.d";
 const DEFAULT_DATA_DIR: &str = "/opt/consul";
@@ -52,7 +56,13 @@ pub(super) struct Place {
     pub node_id: String,
     config_dir: PathBuf,
     text: String,
+    /// What [`identity_in`] has returned at first.
+    found: Identity,
+    lock: OnceCell<File>,
 }
+
+/// The file of the node ID, and the hash of the key.
+type Identity = (Option<Vec<u8>>, Option<Vec<u8>>);
 
 impl Place {
     pub(super) fn new(invocation: &Invocation<'_>, part: &Part<'_>) -> Result<Self, String> {
@@ -92,8 +102,9 @@ impl Place {
         }
         crate::files::require_features(&runtime)?;
 
+        let found = identity_in(&runtime.data_dir);
         let node_id = stored_node_id(&runtime)?;
-        Ok(Place { runtime, node_id, config_dir, text })
+        Ok(Place { runtime, node_id, config_dir, text, found, lock: OnceCell::new() })
     }
 
     pub(super) fn files(&self) -> Files {
@@ -112,10 +123,19 @@ impl Place {
         Ok(())
     }
 
-    pub(super) fn store_node_id(&self) -> Result<(), String> {
+    /// Locks the data directory against other commands, and stores the node ID. Call it before any other write.
+    pub(super) fn claim(&self) -> Result<(), String> {
         let dir = &self.runtime.data_dir;
-        let stored = platform::files::create_own_dirs(dir).and_then(|()| node_id::restore(dir, &self.node_id));
-        stored.map_err(|error| failed("write", dir, &error))
+        let unwritable = |error| failed("write", dir, &error);
+        platform::files::create_own_dirs(dir).map_err(unwritable)?;
+
+        let lock = platform::files::private().write(true).create(true).open(dir.join(LOCK)).map_err(unwritable)?;
+        let lock = self.lock.get_or_init(|| lock);
+        if matches!(lock.try_lock(), Err(TryLockError::WouldBlock)) || identity_in(dir) != self.found {
+            return Err(format!("another command is setting {} up. Wait for it, and repeat this one", dir.display()));
+        }
+
+        node_id::restore(dir, &self.node_id).map_err(unwritable)
     }
 
     pub(super) fn has_file(&self) -> bool {
@@ -131,7 +151,7 @@ impl Place {
     pub(super) fn finish(&self, program: &str) -> Result<String, String> {
         let dir = &self.runtime.data_dir;
         let owner = fs::metadata(dir).map_err(|error| failed("open", dir, &error))?;
-        for path in [dir.join("node-id"), dir.join("raft"), self.files().dir] {
+        for path in [dir.join("node-id"), dir.join(LOCK), dir.join("raft"), self.files().dir] {
             hand_over(&path, &owner).map_err(|error| failed("chown", &path, &error))?;
         }
 
@@ -165,10 +185,17 @@ fn require_address(bind: &str) -> Result<(), String> {
     Err(format!("-bind needs an IP address of this host, without a port, and {bind:?} is none"))
 }
 
+fn identity_in(data_dir: &Path) -> Identity {
+    (fs::read(data_dir.join("node-id")).ok(), key_in(data_dir))
+}
+
+fn key_in(data_dir: &Path) -> Option<Vec<u8>> {
+    Files::of(data_dir).key().ok().flatten().map(|key| key.public_digest())
+}
+
 /// A member's `cluster.hcl` may get another data directory only if its key has moved there.
 fn require_same_member(file: &str, current: &Path, wanted: &Path) -> Result<(), String> {
-    let key = |dir| Files::of(dir).key().ok().flatten().map(|key| key.public_digest());
-    if key(current).is_none_or(|current| Some(current) == key(wanted)) {
+    if key_in(current).is_none_or(|current| Some(current) == key_in(wanted)) {
         return Ok(());
     }
 

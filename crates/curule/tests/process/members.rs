@@ -735,6 +735,24 @@ fn the_command_that_a_restore_prints_brings_client_agents_back() {
 }
 
 #[test]
+fn two_joins_at_once_leave_one_identity() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+
+    for name in ["c1", "c2", "c3", "c4", "c5", "c6"] {
+        let host = Host::new(name);
+        let invitation = founder.invite(&[]);
+        let join = || host.set_up("join", &[&invitation]);
+
+        let results = std::thread::scope(|scope| [scope.spawn(join), scope.spawn(join)].map(|it| it.join().unwrap()));
+        assert!(results.iter().any(Result::is_ok), "{results:?}");
+        join().unwrap();
+
+        let _agent = host.start();
+        founder.await_current(&founder.agent, name);
+    }
+}
+
+#[test]
 fn a_running_agent_follows_a_backup_with_an_older_root_after_join() {
     let founder = Founder::new(Host::new("s1"), &[]);
     let (host, client) = founder.add("c1", &["-service=web"]);
