@@ -132,7 +132,9 @@ pub(super) fn await_rotation(invocation: &mut Invocation<'_>) -> Exit {
         invocation.io.say(format_args!("Not reached yet: {names}"));
     }
     if let Some(names) = behind(false) {
-        invocation.io.say(format_args!("Not reached, because they are off: {names}. They catch up at their start."));
+        invocation.io.say(format_args!(
+            "Not reached, because they are off: {names}. They catch up at their start. Expel those that are gone."
+        ));
     }
     Ok(0)
 }
