@@ -3,6 +3,7 @@
 //! Invariants: an attempt ends when the router considers its server lost. At a client agent, another server must answer
 //! too. An attempt that was abandoned says whether it may have been sent.
 
+use std::convert::Infallible;
 use std::future::pending;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -88,7 +89,7 @@ impl<'a> Sending<'a> {
     }
 
     /// Fails if this server should not get the call.
-    async fn vet(&self, vetting: Option<Vetting>, is_write: bool) -> Result<(), Error> {
+    async fn vet(&self, mut vetting: Option<Vetting>, is_write: bool) -> Result<(), Error> {
         let Sending { route, router, address, .. } = *self;
         let doubts = self.pings().filter(|pings| is_write && pings.doubts(&route.client, address));
 
@@ -97,6 +98,8 @@ impl<'a> Sending<'a> {
         }
         if let Some(pings) = doubts {
             Box::pin(self.hold_write(pings)).await?;
+            // The session may be a new one by now.
+            (_, vetting) = self.path.client(route, address);
         }
         OptionFuture::from(vetting).await.unwrap_or(Ok(()))
     }
@@ -188,7 +191,17 @@ impl<'a> Sending<'a> {
             () = lost => {}
             Some(()) = OptionFuture::from(silence) => {}
             Some(()) = OptionFuture::from(self.deposed()) => {}
+            Some(never) = OptionFuture::from(self.reconnecting()) => match never {},
         }
+    }
+
+    /// On a server: keeps other calls out of this one's session if that is stuck.
+    fn reconnecting(&self) -> Option<BoxFuture<'a, Infallible>> {
+        let Sending { route, path, router, address } = *self;
+        let Path::Server(server) = path else { return None };
+
+        let should_be_quick = router.plan().blocks.is_zero();
+        should_be_quick.then(|| server.parts.pings.replace_stuck_session(&route.client, address).boxed())
     }
 
     /// Ends when this server is silent, and another one has become the leader. `None` if [`Sending::until_lost`] is enough.

@@ -68,7 +68,7 @@ impl RpcClient {
 
     /// Calls a method without arguments. `None` if the server does not answer in time.
     pub(crate) async fn probe(&self, server: SocketAddr, spec: &MethodSpec, timeout: Duration) -> Option<Bytes> {
-        self.pool.call(server, spec.name, msgpack::to_vec(&Empty {}).ok()?, timeout).await.ok()
+        self.pool.probe(server, spec.name, &msgpack::to_vec(&Empty {}).ok()?, timeout).await.ok()
     }
 
     /// `None` if the server does not answer in time. Empty if it knows no leader.

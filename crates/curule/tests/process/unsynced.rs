@@ -196,6 +196,26 @@ fn a_forwarded_write_outlasts_a_block_that_ends_with_another_leader() {
 }
 
 #[test]
+fn a_follower_forwards_new_writes_as_soon_as_a_block_has_ended() {
+    in_own_network("unsynced::a_follower_forwards_new_writes_as_soon_as_a_block_has_ended", |net| {
+        let servers = three_with(net, PATIENT);
+        let [leader, follower] = [0, 1].map(|at| &servers[at]);
+        make_leader(&leader.process);
+        wait_until("the follower forwards", || follower.process.put("/v1/kv/a", "1").send().code == 200);
+
+        follower.node.block_rpc(&leader.node.address().to_string());
+        std::thread::scope(|scope| {
+            scope.spawn(|| follower.process.put("/v1/kv/old", "v").patience(2 * WAIT_TIMEOUT).send());
+
+            // The kernel repeats the old write after 13 s and 27 s. A new one waits for 10 s at most.
+            std::thread::sleep(Duration::from_millis(14_500));
+            follower.node.unblock_rpc();
+            follower.process.put("/v1/kv/new", "v").expect(200, "true");
+        });
+    });
+}
+
+#[test]
 fn a_read_does_not_wait_for_old_connections_after_a_block() {
     in_own_network("unsynced::a_read_does_not_wait_for_old_connections_after_a_block", |net| {
         let servers = three_with(net, PATIENT);

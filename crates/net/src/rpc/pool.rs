@@ -29,6 +29,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt as _;
+use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use wire::rpc::Fault;
@@ -199,6 +200,12 @@ impl Pool {
         }
     }
 
+    /// Creates a pool that shares no connection with this one.
+    #[must_use]
+    pub fn separate(&self) -> Pool {
+        Pool::dialing(self.shared.limits, self.shared.dialer.clone())
+    }
+
     /// Creates a separate pool for the servers of another datacenter.
     #[must_use]
     pub fn of_datacenter(&self, datacenter: &str) -> Pool {
@@ -212,10 +219,11 @@ impl Pool {
         self.shared.dialer.gateways.as_ref()
     }
 
-    /// Makes the next call to this address reconnect. Calls in flight continue.
+    /// Makes the next call to this address reconnect. Calls in flight continue, and [probes](Pool::probe) start again.
     pub fn forget(&self, address: SocketAddr) {
         if let Some(known) = self.shared.addresses.lock().get(&address) {
             known.sessions.lock().clear();
+            known.forgotten.notify_waiters();
         }
     }
 
@@ -300,6 +308,27 @@ impl Pool {
         let answer = timeout_at(deadline, conversation.answer()).await.map_err(|_| CallError::TimedOut)??;
         lease.link.proven(&self.shared, address);
         answer.map_err(CallError::Remote)
+    }
+
+    /// Like `call`, for a question that other calls wait for. It is asked again if its session is forgotten.
+    pub async fn probe(
+        &self,
+        address: SocketAddr,
+        method: &str,
+        args: &[u8],
+        timeout: Duration,
+    ) -> Result<Bytes, CallError> {
+        let known = self.shared.address(address);
+        let began = Instant::now();
+
+        loop {
+            let left = timeout.checked_sub(began.elapsed()).ok_or(CallError::TimedOut)?;
+            tokio::select! {
+                biased;
+                () = known.forgotten.notified() => {}
+                answer = self.call(address, method, args.to_vec(), left) => return answer,
+            }
+        }
     }
 
     /// Tries twice, since the session may have died while idle. A second failure points to the server.
@@ -463,6 +492,7 @@ struct Address {
     // Both mutexes are held only briefly.
     sessions: Mutex<Vec<Arc<Link>>>,
     trouble: Mutex<DialFailures>,
+    forgotten: Notify,
     /// Held while it is opened.
     channel: tokio::sync::Mutex<Option<Channel>>,
 }

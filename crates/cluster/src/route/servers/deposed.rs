@@ -26,11 +26,12 @@ const AFTERMATH: Duration = Duration::from_secs(3);
 /// The pauses between the questions of a new agent for the leader.
 const FIRST_LEADER: Backoff = Backoff::millis(500, 30_000);
 
-/// The last ping of each server, and the last probe of its port.
+/// The last ping of each server, and the last probes of `block.rs`.
 #[derive(Debug, Default)]
 pub(crate) struct Pings {
     last: PerServer<Ping>,
     pub(super) ports: Shared<Port>,
+    pub(super) new_connections: Shared<()>,
 }
 
 #[derive(Debug, Default)]

@@ -125,7 +125,7 @@ pub(super) async fn peers_of(
     timeout: Duration,
 ) -> Result<Vec<String>, CallError> {
     let args = msgpack::to_vec(&question).expect("it has only a number");
-    let answer = client.pool.call(server, rpc::PEERS.name, args, timeout).await?;
+    let answer = client.pool.probe(server, rpc::PEERS.name, &args, timeout).await?;
     Ok(msgpack::from_slice(&answer).unwrap_or_default())
 }
 
