@@ -78,7 +78,7 @@ impl<'a> Sending<'a> {
         if let Path::Client(servers) = self.path { Some(servers) } else { None }
     }
 
-    /// That of a token lookup is a refusal, so it does not count.
+    /// Prompt and urgent callers have a fallback. That of a token lookup is a refusal, so it does not count.
     fn has_fallback(&self) -> bool {
         self.route.is_urgent || self.route.is_prompt && !self.route.is_token_lookup
     }
@@ -141,7 +141,7 @@ impl<'a> Sending<'a> {
         Some(servers.until_blocked(&route.client, address, router.dial_patience()).boxed())
     }
 
-    /// Returns when the attempt is to be abandoned.
+    /// Returns when the attempt is to be abandoned. A write that was sent may stay although its server is doubted.
     async fn given_up(&self, sent: Option<&Sent>) {
         let Sending { route, address, .. } = *self;
         let pings = self.pings().filter(|_| sent.is_some() && !self.has_fallback());

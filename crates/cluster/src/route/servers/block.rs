@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use super::{Pings, Servers};
 use crate::rpc::{self, RpcClient};
 
-/// A server that has a slow write or a client's slow call is pinged sooner.
+/// A call may wait this long on a silent session before its server is probed.
 const SILENCE: Duration = Duration::from_millis(700);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(400);
 /// If a leader has lost its power, this delays the failure of its writes.
