@@ -61,6 +61,10 @@ impl Standing {
             let leader = heartbeat.map(|heartbeat| heartbeat.leader.clone());
             view = Arc::new(ClusterView { leads: false, led_term: 0, leader, ..ClusterView::clone(&view) });
         }
+        if self.is_withheld {
+            // Expelled servers may still elect one of themselves.
+            view = Arc::new(ClusterView { leads: false, led_term: 0, leader: None, ..ClusterView::clone(&view) });
+        }
         (view, self.is_readable && !is_behind && !self.is_withheld)
     }
 }

@@ -23,6 +23,9 @@ impl Agent {
         if own.is_some_and(|own| matches!(own.status, MemberStatus::Leaving | MemberStatus::Left)) {
             return Err("this agent is leaving");
         }
+        if self.is_expelled() {
+            return Err("this host was expelled");
+        }
         if let Some(server) = self.cluster().answering_server() {
             return server_readiness(server, is_stale);
         }

@@ -605,6 +605,13 @@ fn a_lost_majority_learns_of_its_expulsion_although_it_has_elected_a_leader() {
     for agent in &returned {
         wait_until("it knows of its expulsion", || write(agent).text().contains("was expelled"));
     }
+
+    for path in ["kv/a", "kv/a?stale", "kv/a?consistent", "catalog/nodes", "acl/tokens", "status/ready"] {
+        for agent in &returned {
+            let answer = agent.get(format!("/v1/{path}")).header("X-Consul-Token", &token).send();
+            assert!(answer.code >= 500 && answer.text().contains("was expelled"), "{path}: {}", answer.text());
+        }
+    }
 }
 
 #[test]
