@@ -10,7 +10,7 @@ use ca::PrivateKey;
 use cluster::features::member::{Enroll, Enrolled, Voucher, new_key};
 use net::blocking::DATA_DIRECTORY;
 use net::tls::members::{Listing, Members};
-use state::member::{SERVER_NAME, Ticket, self_signed};
+use state::member::{Grant, SERVER_NAME, Ticket, self_signed};
 
 use super::{Host, SERVER_PORT, Stored, ask};
 use crate::pool::resolve_servers;
@@ -47,9 +47,11 @@ pub async fn join(
         Enrolled::Admissible(_) => return Err("the server has not listed this host".to_owned()),
     };
     // A repeated command changes nothing. The agent keeps its grant current.
-    let is_current =
-        |old: &Stored| old.grant.generation == grant.generation && old.grant.agent_token == grant.agent_token;
-    if let Some(before) = before.filter(|old| is_current(old) && !old.expelled) {
+    let is_current = |old: &Grant| {
+        // A restored cluster counts its generations anew, so the same number may come with another root.
+        old.generation == grant.generation && old.root == grant.root && old.agent_token == grant.agent_token
+    };
+    if let Some(before) = before.filter(|old| is_current(&old.grant) && !old.expelled) {
         return Ok(before);
     }
 

@@ -773,6 +773,14 @@ fn a_running_agent_follows_a_backup_with_an_older_root_after_join() {
     let restored = Founder { agent: machine.start(), host: machine, token: founder.token };
     wait_until("it takes writes", || restored.order(&["kv", "put", "a", "1"]).is_ok());
 
+    // The two clusters may have reached the same generation.
+    let file = host.home.data_dir().join("identity/grant.json");
+    let mut stored: Value = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
+    let restored_file = fs::read(restored.host.home.data_dir().join("identity/grant.json")).unwrap();
+    stored["Grant"]["Generation"] =
+        serde_json::from_slice::<Value>(&restored_file).unwrap()["Grant"]["Generation"].take();
+    fs::write(&file, stored.to_string()).unwrap();
+
     host.set_up("join", &[&restored.invite(&[])]).unwrap();
     wait_until("the agent uses the new server", || restored.get(&client, "/v1/kv/a").code == 200);
 }
