@@ -13,7 +13,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, OptionFuture};
 use metrics::counter;
 use net::rpc::{Port, Sent};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::path::{Path, until};
 use super::router::{Plan, Router, View, blames_server};
@@ -26,6 +26,8 @@ const OVERDUE: Duration = Duration::from_secs(3);
 const LISTENING_TIMEOUT: Duration = Duration::from_secs(1);
 /// A server that thaws may gossip before it answers.
 const THAW_WAIT: Duration = Duration::from_secs(1);
+/// A leader without power is usually replaced sooner. One behind a firewall hands over later, and may still get a write.
+const HANDOVER: Duration = Duration::from_secs(3);
 const PING_PAUSE: Duration = Duration::from_millis(100);
 
 /// An attempt at the server with this address.
@@ -143,7 +145,8 @@ impl<'a> Sending<'a> {
 
     /// Returns when the attempt is to be abandoned. A write that was sent may stay although its server is doubted.
     async fn given_up(&self, sent: Option<&Sent>) {
-        let Sending { route, address, .. } = *self;
+        let Sending { route, router, address, .. } = *self;
+        let began = Instant::now();
         let pings = self.pings().filter(|_| sent.is_some() && !self.has_fallback());
         let dropping = pings.map(|pings| Box::pin(pings.until_dropping(&route.client, address)));
 
@@ -159,11 +162,14 @@ impl<'a> Sending<'a> {
         if !sent.is_some_and(Sent::may_have_happened) {
             return;
         }
-        if let Some(pings) = pings.filter(|_| was_dropping)
-            && Box::pin(pings.takes_connections(&route.client, address)).await
-        {
-            // The block has ended. The kernel will repeat the write, or end the connection.
-            return pending().await;
+        if let Some(pings) = pings.filter(|_| was_dropping) {
+            if began.elapsed() >= HANDOVER {
+                Box::pin(sleep_until(began + router.least_wait())).await;
+            }
+            if Box::pin(pings.takes_connections(&route.client, address)).await {
+                // The block has ended. The kernel will repeat the write, or end the connection.
+                return pending().await;
+            }
         }
 
         // Giving it up resets the session, on which other calls may stay.

@@ -196,6 +196,26 @@ fn a_forwarded_write_outlasts_a_block_that_ends_with_another_leader() {
 }
 
 #[test]
+fn a_write_waits_for_a_leader_that_hands_over_during_a_short_block() {
+    in_own_network("unsynced::a_write_waits_for_a_leader_that_hands_over_during_a_short_block", |net| {
+        let servers = three_with(net, PATIENT);
+        let [old, follower, next] = [0, 1, 2].map(|at| &servers[at]);
+        make_leader(&old.process);
+        wait_until("the follower forwards", || follower.process.put("/v1/kv/a", "1").send().code == 200);
+
+        follower.node.block_rpc(&old.node.address().to_string());
+        std::thread::scope(|scope| {
+            scope.spawn(|| follower.process.put("/v1/kv/a", "2").expect(200, "true"));
+
+            std::thread::sleep(Duration::from_millis(3500));
+            make_leader(&next.process);
+            std::thread::sleep(Duration::from_secs(1));
+            follower.node.unblock_rpc();
+        });
+    });
+}
+
+#[test]
 fn a_follower_forwards_new_writes_as_soon_as_a_block_has_ended() {
     in_own_network("unsynced::a_follower_forwards_new_writes_as_soon_as_a_block_has_ended", |net| {
         let servers = three_with(net, PATIENT);
