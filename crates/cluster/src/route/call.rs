@@ -129,6 +129,9 @@ impl Route {
                     continue;
                 }
                 (Step::Fail(error), _) => {
+                    if error == Error::NoLeader && Box::pin(path.may_hold_longer(&mut router, began)).await {
+                        continue;
+                    }
                     if matches!(path, Path::Client(_)) {
                         counter!("consul.client.rpc.failed").increment(1);
                     }

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use acl::Authorizer;
+use futures_util::future::join_all;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::call::Request;
 use super::handle::Role;
-use super::router::View;
+use super::router::{Router, View};
 use super::servers::{Datacenter, Vetting};
 use crate::rpc::RpcClient;
 use crate::{Error, LocalServer, Route, Servers};
@@ -62,6 +63,20 @@ impl Path<'_> {
             Path::Server(server) => server.parts.vetter.guard(&mut client, address, || server.expected()),
         };
         (client, vetting)
+    }
+
+    /// Whether a call that has found no leader waits a little longer. If a server's port is closed, that has no use.
+    pub(super) async fn may_hold_longer(&self, router: &mut Router, began: Instant) -> bool {
+        let Path::Server(server) = self else { return false };
+        let servers = server.expected().servers;
+        let can_elect = servers.len() > 1 && matches!(server.view(), View::Server { has_left: false, .. });
+        if !can_elect || !router.extend(server.last_contact(), began.elapsed()) {
+            return false;
+        }
+
+        let pings = &server.parts.pings;
+        let probes = servers.into_iter().map(|other| pings.refuses_connections(server.client(), other));
+        !join_all(probes).await.contains(&true)
     }
 
     /// A server goes on as soon as it learns of a leader.

@@ -137,6 +137,7 @@ pub struct Router {
     /// Until then, a server that closed its connection may still be restarting.
     restart_until: Duration,
     is_late: bool,
+    is_extended: bool,
     /// When the last attempt began.
     tried_at: Duration,
     /// When a server was last known to be within reach.
@@ -155,6 +156,7 @@ impl Router {
             pauses: 0,
             restart_until: Duration::ZERO,
             is_late: false,
+            is_extended: false,
             tried_at: Duration::ZERO,
             reached_at: Duration::ZERO,
         }
@@ -200,6 +202,21 @@ impl Router {
 
     pub(crate) fn plan(&self) -> Plan {
         self.plan
+    }
+
+    /// Lets a call at a server wait longer if it began just after the last contact with a leader. Returns whether it may
+    /// go on. Compat: Consul notices that loss only after seconds, and what it forwards meanwhile outlasts a short fault.
+    pub(crate) fn extend(&mut self, since_contact: Duration, now: Duration) -> bool {
+        let Plan { hold, blocks, patience, .. } = self.plan;
+        let unnoticed = (hold - hold / 4).saturating_sub(since_contact.saturating_sub(now));
+        let deadline = hold.saturating_add(unnoticed);
+
+        let extends = patience == Patience::Full && blocks.is_zero() && deadline > self.deadline && !self.is_extended;
+        if extends {
+            self.deadline = deadline;
+            self.is_extended = true;
+        }
+        extends
     }
 
     /// Records a failed attempt.

@@ -205,3 +205,17 @@ fn the_attempts_of_a_call_share_its_patience_with_new_connections() {
     assert_eq!([0, 3, 10].map(|second| seconds_left(WRITE, refused(), second)), [8, 5, 0]);
     assert_eq!([READ, WATCH].map(|plan| seconds_left(plan, Error::abandoned(), 33)), [0, 8]);
 }
+
+#[test]
+fn only_a_call_that_began_just_after_the_loss_of_the_leader_waits_longer() {
+    let last_pause = |plan, began_after| {
+        let mut router = Router::new(plan);
+        router.extend(HOLD + Duration::from_secs(began_after), HOLD);
+
+        let mut waits = |second| router.next(following(Leader::Unknown), Duration::from_secs(second), || 0.0);
+        (0..20).take_while(|second| matches!(waits(*second), Step::Wait(_))).last()
+    };
+
+    assert_eq!([1, 4, 6].map(|second| last_pause(WRITE, second)), [Some(10), Some(7), Some(6)]);
+    assert_eq!(last_pause(Plan { patience: Patience::Forwarded, ..WRITE }, 1), Some(6));
+}

@@ -35,6 +35,10 @@ impl Pings {
         self.port(client, server, HURRIED_TIMEOUT).await == Port::Open
     }
 
+    pub(crate) async fn refuses_connections(&self, client: &RpcClient, server: SocketAddr) -> bool {
+        self.port(client, server, HURRIED_TIMEOUT).await == Port::Closed
+    }
+
     /// Makes new calls leave a silent session if the server answers on a new connection. A follower needs this, because it
     /// has no other server to try. Client agents are too many: they would fill the queue of a frozen server's port.
     pub(crate) async fn replace_stuck_session(&self, client: &RpcClient, server: SocketAddr) -> Infallible {
