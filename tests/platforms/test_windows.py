@@ -131,6 +131,8 @@ class Alone(Case):
         code, text = run(WINDOWS, "services", "run", "-name=web", "--", "no-such-program")
         self.assertEqual(code, 1, text)
         self.assertIn("executable file not found", text)
+        # No agent runs, so an attempt to register would be reported.
+        self.assertNotIn("Cannot update service", text)
 
     def test_what_windows_lacks_is_refused(self):
         data = self.home / "data"
