@@ -72,6 +72,14 @@ fn make_leader(server: &Agent) {
     });
 }
 
+/// Makes `leader` lead, and blocks the follower's open connection to it.
+fn block_forwarding(follower: &Server, leader: &Server) {
+    make_leader(&leader.process);
+    wait_until("the follower forwards", || follower.process.put("/v1/kv/a", "1").send().code == 200);
+
+    follower.node.block_rpc(&leader.node.address().to_string());
+}
+
 /// The position of the server that the client on this node has called last.
 fn server_in_use(node: &Node, client: &Agent) -> usize {
     client.get("/v1/kv/any?stale").send();
@@ -180,10 +188,8 @@ fn a_forwarded_write_outlasts_a_block_that_ends_with_another_leader() {
     in_own_network("unsynced::a_forwarded_write_outlasts_a_block_that_ends_with_another_leader", |net| {
         let servers = three_with(net, PATIENT);
         let [old, follower, next] = [0, 1, 2].map(|at| &servers[at]);
-        make_leader(&old.process);
-        wait_until("the follower forwards", || follower.process.put("/v1/kv/a", "1").send().code == 200);
+        block_forwarding(follower, old);
 
-        follower.node.block_rpc(&old.node.address().to_string());
         std::thread::scope(|scope| {
             scope.spawn(|| follower.process.put("/v1/kv/a", "2").expect(200, "true"));
 
@@ -200,10 +206,8 @@ fn a_write_waits_for_a_leader_that_hands_over_during_a_short_block() {
     in_own_network("unsynced::a_write_waits_for_a_leader_that_hands_over_during_a_short_block", |net| {
         let servers = three_with(net, PATIENT);
         let [old, follower, next] = [0, 1, 2].map(|at| &servers[at]);
-        make_leader(&old.process);
-        wait_until("the follower forwards", || follower.process.put("/v1/kv/a", "1").send().code == 200);
+        block_forwarding(follower, old);
 
-        follower.node.block_rpc(&old.node.address().to_string());
         std::thread::scope(|scope| {
             scope.spawn(|| follower.process.put("/v1/kv/a", "2").expect(200, "true"));
 
@@ -220,10 +224,8 @@ fn a_follower_forwards_new_writes_as_soon_as_a_block_has_ended() {
     in_own_network("unsynced::a_follower_forwards_new_writes_as_soon_as_a_block_has_ended", |net| {
         let servers = three_with(net, PATIENT);
         let [leader, follower] = [0, 1].map(|at| &servers[at]);
-        make_leader(&leader.process);
-        wait_until("the follower forwards", || follower.process.put("/v1/kv/a", "1").send().code == 200);
+        block_forwarding(follower, leader);
 
-        follower.node.block_rpc(&leader.node.address().to_string());
         std::thread::scope(|scope| {
             scope.spawn(|| follower.process.put("/v1/kv/old", "v").patience(2 * WAIT_TIMEOUT).send());
 
