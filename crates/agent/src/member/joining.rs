@@ -48,7 +48,7 @@ pub async fn join(
     };
     // A repeated command changes nothing. The agent keeps its grant current.
     let is_current = |old: &Grant| {
-        // A restored cluster counts its generations anew, so the same number may come with another root.
+        // After a restore, the servers may have this host's generation number but a different root.
         old.generation == grant.generation && old.root == grant.root && old.agent_token == grant.agent_token
     };
     if let Some(before) = before.filter(|old| is_current(&old.grant) && !old.expelled) {
