@@ -343,7 +343,7 @@ impl Memberlist {
             turn.delegate.allow_merge(&peers)?;
         }
 
-        let foreign = turn.delegate.foreign_members(&peers).inspect_err(|_| self.note_strangers(turn.now, &peers))?;
+        let foreign = turn.delegate.foreign_members(&peers).inspect_err(|_| self.note_strangers(turn, &peers))?;
         theirs.nodes.retain(|node| !foreign.contains(&node.name));
 
         self.merge(turn, theirs.nodes);
@@ -353,11 +353,26 @@ impl Memberlist {
         Ok(())
     }
 
-    fn note_strangers(&mut self, now: Now, peers: &[Node]) {
+    fn note_strangers<D: Delegate>(&mut self, turn: &Turn<'_, D>, peers: &[Node]) {
         let own: BTreeSet<_> =
             self.roster.iter().filter(|entry| !entry.gone()).map(|entry| entry.node.address).collect();
         let live = peers.iter().filter(|peer| matches!(peer.state, NodeState::Alive | NodeState::Suspect));
-        self.strangers.add(now, live.map(|peer| peer.address).filter(|address| !own.contains(address)));
+        let strangers = live.filter(|peer| !own.contains(&peer.address));
+
+        let witness = strangers.clone().find(|peer| turn.delegate.allow_rumour(peer).is_err()).cloned();
+        self.strangers.add(turn.now, strangers.map(|peer| peer.address), witness);
+    }
+
+    /// A stranger that sends packets may be a rebuilt server, which has merged with another member of our pool. In a small
+    /// pool, only that member repeats the news, and it can be lost.
+    pub(super) fn ask_about_strangers<D: Delegate>(&mut self, turn: &Turn<'_, D>) {
+        if self.strangers.witness().is_some_and(|witness| turn.delegate.allow_rumour(witness).is_ok()) {
+            self.push_pull_soon(turn.now);
+        }
+    }
+
+    pub(super) fn push_pull_soon(&mut self, now: Now) {
+        self.push_pull_at = self.push_pull_at.min(now + self.config.probe_interval);
     }
 
     fn is_from_stranger(&self, now: Now, ping: &Ping) -> bool {

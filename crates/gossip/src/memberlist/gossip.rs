@@ -24,7 +24,7 @@ pub(super) fn takes_checksum(node: &Node) -> bool {
 impl Memberlist {
     pub(super) fn take_packet<D: Delegate>(&mut self, turn: &mut Turn<'_, D>, from: SocketAddr, packet: Packet) {
         if self.strangers.contains(turn.now, from) {
-            return;
+            return self.ask_about_strangers(turn);
         }
         match packet {
             Packet::Ping(ping) => {

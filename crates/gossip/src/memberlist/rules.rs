@@ -278,7 +278,7 @@ impl Memberlist {
 
         // News of rebuilt servers may come before the old ones are declared dead, and gossip does not repeat it.
         if self.refused.take_if(|node| turn.delegate.allow_rumour(node).is_ok()).is_some() {
-            self.push_pull_at = self.push_pull_at.min(now + self.config.probe_interval);
+            self.push_pull_soon(now);
         }
     }
 

@@ -89,3 +89,22 @@ fn news_that_came_before_the_old_servers_had_failed_is_fetched_again() {
     network.run(2 * S);
     assert_eq!(network.alive_at("a"), "Babm");
 }
+
+#[test]
+fn an_agent_that_has_refused_the_new_servers_and_missed_their_join_asks_its_pool() {
+    let mut network = two_clusters();
+    network.join("m", "a");
+    network.join("B", "a");
+    network.run(S);
+    network.members.remove("A");
+    network.until(60 * S, |network| ["a", "m"].map(|name| network.alive_at(name)) == ["am", "am"]);
+
+    network.cut.extend([(address("a"), address("m")), (address("m"), address("a"))]);
+    network.join("m", "B");
+    network.run(2 * S);
+    assert_eq!(network.alive_at("a"), "am");
+
+    network.cut.clear();
+    network.run(4 * S);
+    assert_eq!(network.alive_at("a"), "Babm");
+}
