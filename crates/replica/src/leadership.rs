@@ -238,6 +238,7 @@ impl Replica {
                 self.tick_as_leader(now);
             } else {
                 self.node.tick();
+                self.repeat_vote_requests();
             }
             self.settle();
             turn.silent_leader = self.silent_leader();

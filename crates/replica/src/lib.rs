@@ -17,6 +17,7 @@
 //!
 //! Not here: clocks, threads, sockets.
 
+mod candidate;
 mod catch_up;
 #[cfg(test)]
 mod cluster_tests;

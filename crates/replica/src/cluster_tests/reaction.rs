@@ -1,5 +1,7 @@
 //! How soon a lost leader is replaced, and that nothing less causes an election.
 
+use raft::StateRole;
+
 use super::{MILLISECOND, Pool, reign, set};
 use crate::{ProposalId, Timing, number_of};
 
@@ -215,4 +217,35 @@ fn a_leader_that_hears_nothing_is_replaced_while_writes_still_wait_for_it() {
         let took = pool.succession(old);
         assert!(took < 4500, "{took}");
     }
+}
+
+#[test]
+fn the_servers_elect_a_leader_soon_after_a_partition_of_all_has_ended() {
+    for length in (12_000..18_000).step_by(500) {
+        let (mut pool, _) = adaptive();
+        pool.cut.extend(pool.replicas.keys());
+        pool.pass(length);
+        assert!(pool.leaders().is_empty());
+
+        pool.cut.clear();
+        pool.pass(1200);
+        assert_eq!(pool.leaders().len(), 1, "{length}");
+    }
+}
+
+#[test]
+fn a_candidate_whose_requests_were_lost_wins_in_the_same_term() {
+    let mut pool = Pool::timed(&["a", "b", "c"], Timing::of_multiplier(5));
+    let candidate = (0..4000).find_map(|_| {
+        pool.pass(5);
+        let mut rafts = pool.replicas.values().map(|replica| &replica.node.raft);
+        rafts.find(|raft| raft.state == StateRole::Candidate).map(|raft| (raft.id, raft.term))
+    });
+    let candidate = candidate.expect("one of them campaigns");
+
+    pool.cut.insert(candidate.0);
+    pool.pass(100);
+    pool.cut.clear();
+    pool.pass(1200);
+    assert_eq!(reign(&mut pool), candidate);
 }
