@@ -347,7 +347,7 @@ impl ReplicaLoop {
         // Freeing a state can take long, so the cache does not wait for it.
         drop(old_state);
         crate::restore::free(turn.discarded);
-        if turn.changed {
+        if turn.changed || turn.leadership_changed || replica.role() != self.shared.stats.load().role {
             self.shared.stats.store(Arc::new(replica.stats()));
         }
         // Entries replayed after a start were written earlier, so the current time would be wrong for them.
