@@ -205,10 +205,10 @@ impl Router {
     }
 
     /// Lets a call at a server wait longer if it began just after the last contact with a leader. Returns whether it may
-    /// go on. Compat: Consul notices that loss only after seconds, and what it forwards meanwhile outlasts a short fault.
+    /// go on. Compat: Consul notices that loss after about 9 s, and what it forwards meanwhile outlasts a short fault.
     pub(crate) fn extend(&mut self, since_contact: Duration, now: Duration) -> bool {
         let Plan { hold, blocks, patience, .. } = self.plan;
-        let unnoticed = (hold - hold / 4).saturating_sub(since_contact.saturating_sub(now));
+        let unnoticed = hold.saturating_add(hold / 4).saturating_sub(since_contact.saturating_sub(now));
         let deadline = hold.saturating_add(unnoticed);
 
         let extends = patience == Patience::Full && blocks.is_zero() && deadline > self.deadline && !self.is_extended;

@@ -220,6 +220,26 @@ fn a_write_waits_for_a_leader_that_hands_over_during_a_short_block() {
 }
 
 #[test]
+fn a_write_outlasts_a_block_between_all_servers_that_is_longer_than_the_hold() {
+    in_own_network("unsynced::a_write_outlasts_a_block_between_all_servers_that_is_longer_than_the_hold", |net| {
+        let servers =
+            three_with(net, &PATIENT.replace("raft_multiplier", r#"rpc_hold_timeout = "10s" raft_multiplier"#));
+        let follower = &servers.iter().find(|server| !leads(server)).expect("one of them follows").process;
+        let campaigns = |agent: &Agent| this(agent)["Stats"]["raft"]["state"] == "Candidate";
+
+        servers.iter().for_each(|server| server.node.block_rpc("10.7.0.0/24"));
+        wait_until("it has no leader", || campaigns(follower));
+        std::thread::scope(|scope| {
+            scope.spawn(|| follower.put("/v1/kv/a", "1").expect(200, "true"));
+
+            std::thread::sleep(Duration::from_millis(10_500));
+            wait_until("the former leader says so too", || servers.iter().all(|server| campaigns(&server.process)));
+            servers.iter().for_each(|server| server.node.unblock_rpc());
+        });
+    });
+}
+
+#[test]
 fn a_follower_forwards_new_writes_as_soon_as_a_block_has_ended() {
     in_own_network("unsynced::a_follower_forwards_new_writes_as_soon_as_a_block_has_ended", |net| {
         let servers = three_with(net, PATIENT);

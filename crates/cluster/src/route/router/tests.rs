@@ -216,6 +216,6 @@ fn only_a_call_that_began_just_after_the_loss_of_the_leader_waits_longer() {
         (0..20).take_while(|second| matches!(waits(*second), Step::Wait(_))).last()
     };
 
-    assert_eq!([1, 4, 6].map(|second| last_pause(WRITE, second)), [Some(10), Some(7), Some(6)]);
+    assert_eq!([1, 7, 9].map(|second| last_pause(WRITE, second)), [Some(14), Some(8), Some(6)]);
     assert_eq!(last_pause(Plan { patience: Patience::Forwarded, ..WRITE }, 1), Some(6));
 }
