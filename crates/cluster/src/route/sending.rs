@@ -50,6 +50,7 @@ impl<'a> Sending<'a> {
             counter!("consul.rpc.cross-dc", "datacenter" => datacenter.client.datacenter.to_string()).increment(1);
         }
 
+        let began = Instant::now();
         let vetted = async {
             self.vet(vetting, sent.is_some()).await?;
             attempt.await
@@ -60,11 +61,14 @@ impl<'a> Sending<'a> {
             biased;
             result = vetted => result,
             Some(()) = OptionFuture::from(self.blocked()) => Err(self.failure(is_unsent().unwrap_or(true))),
-            () = self.given_up(sent.as_ref()) => Err(self.failure(is_unsent().unwrap_or(false))),
+            () = self.given_up(sent.as_ref(), began) => Err(self.failure(is_unsent().unwrap_or(false))),
         };
 
         match (self.path, result.as_ref().err().filter(|error| blames_server(error))) {
             (Path::Client(servers), Some(_)) => servers.failed(self.address),
+            (Path::Client(servers), None) if sent.is_some() && result.is_ok() => {
+                servers.note_write(self.address, began)
+            }
             (Path::Datacenter(datacenter), Some(error)) => datacenter.failed(self.address, error),
             _ => {}
         }
@@ -144,9 +148,8 @@ impl<'a> Sending<'a> {
     }
 
     /// Returns when the attempt is to be abandoned. A write that was sent may stay although its server is doubted.
-    async fn given_up(&self, sent: Option<&Sent>) {
+    async fn given_up(&self, sent: Option<&Sent>, began: Instant) {
         let Sending { route, router, address, .. } = *self;
-        let began = Instant::now();
         let pings = self.pings().filter(|_| sent.is_some() && !self.has_fallback());
         let dropping = pings.map(|pings| Box::pin(pings.until_dropping(&route.client, address)));
 

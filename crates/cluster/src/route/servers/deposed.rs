@@ -95,6 +95,11 @@ impl Election {
     fn has_deposed(&self, server: SocketAddr, call_began: Instant) -> bool {
         self.leader != server && self.former == Some(server) && call_began < self.at + AFTERMATH
     }
+
+    /// Whether a write that has succeeded at this server shows that the former leader follows.
+    fn is_accepted_by(&self, server: SocketAddr, write_began: Instant) -> bool {
+        self.former == Some(server) && write_began > self.at
+    }
 }
 
 impl Servers {
@@ -143,6 +148,14 @@ impl Servers {
         });
     }
 
+    /// Call this when a write has succeeded. After an election, only the server in use is asked for its leader.
+    pub(crate) fn note_write(&self, server: SocketAddr, began: Instant) {
+        let is_follower = self.0.election.borrow().is_some_and(|last| last.is_accepted_by(server, began));
+        if is_follower {
+            self.note_follower(server);
+        }
+    }
+
     /// Returns when a call that begins now should leave this server. Other calls then avoid it too.
     #[inline(never)]
     pub(crate) fn until_deposed<'a>(&'a self, client: &'a RpcClient, server: SocketAddr) -> BoxFuture<'a, ()> {
@@ -167,7 +180,7 @@ impl Servers {
 
 #[cfg(test)]
 mod tests {
-    use super::{AFTERMATH, Election, Instant, SocketAddr};
+    use super::{AFTERMATH, Election, Instant, SILENCE, SocketAddr};
 
     #[test]
     fn an_election_concerns_only_the_former_leader_and_the_calls_of_that_time() {
@@ -181,5 +194,16 @@ mod tests {
         assert_eq!(deposed(Some(2), at), [false, true, false]);
         assert_eq!(deposed(None, at), [false; 3]);
         assert_eq!(deposed(Some(2), at + AFTERMATH), [false; 3]);
+    }
+
+    #[test]
+    fn only_a_write_that_began_after_the_election_clears_the_former_leader() {
+        let server = |port| SocketAddr::from(([10, 0, 0, 1], port));
+        let before = Instant::now();
+        let election = Election { at: before + SILENCE, leader: server(1), former: Some(server(2)) };
+        let clears = |began| [1, 2, 3].map(|port| election.is_accepted_by(server(port), began));
+
+        assert_eq!(clears(before + AFTERMATH), [false, true, false]);
+        assert_eq!(clears(before), [false; 3]);
     }
 }
