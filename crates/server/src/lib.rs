@@ -572,7 +572,7 @@ impl Server {
         self.shared.has_caught_up.load(Ordering::Acquire)
     }
 
-    /// Stops all reads for good, even `stale` ones.
+    /// Stops all reads for good, even `stale` ones, and ends this server's part in raft.
     pub fn withhold_state(&self) {
         self.shared.stand(|standing| standing.is_withheld = true);
     }

@@ -36,8 +36,10 @@ const SLOW_SNAPSHOT: Duration = Duration::from_secs(1);
 const SNAPSHOT_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) struct ReplicaLoop {
-    /// `None` after a fatal error: see [`ReplicaLoop::fence`].
+    /// `None` after a fatal error or an expulsion: see [`ReplicaLoop::halt`].
     replica: Option<Replica>,
+    /// The replica of an expelled server. It only keeps the data directory locked.
+    expelled: Option<Replica>,
     shared: Arc<Shared>,
     writers: HashMap<u64, oneshot::Sender<Result<Outcome, Error>>>,
     confirming: HashMap<u64, oneshot::Sender<Result<(), Error>>>,
@@ -84,6 +86,7 @@ impl ReplicaLoop {
         stand(&shared, &replica, true);
         ReplicaLoop {
             replica: Some(replica),
+            expelled: None,
             shared,
             writers: HashMap::new(),
             confirming: HashMap::new(),
@@ -108,6 +111,7 @@ impl ReplicaLoop {
         while go_on && queue.next(requests, self.patience(), &mut batch) {
             let at = now();
             self.shared.turn_edges.fetch_add(1, Ordering::Relaxed);
+            self.halt_if_expelled();
             for request in batch.drain(..) {
                 go_on &= self.take(request, at);
             }
@@ -427,10 +431,22 @@ impl ReplicaLoop {
         self.shared.has_failed.cancel();
     }
 
-    /// The log cannot be applied, or a server without peers has lost it. All waiting requests fail.
+    /// The log cannot be applied, or a server without peers has lost it.
     fn fence(&mut self, error: replica::Error) {
         self.give_up(&error.to_string());
-        let error = failed(error);
+        self.halt(failed(error));
+    }
+
+    /// Its votes and heartbeats would keep a cluster alive for other servers that were expelled and do not know it.
+    fn halt_if_expelled(&mut self) {
+        if self.replica.is_some() && self.shared.is_withheld.load(Ordering::Acquire) {
+            self.expelled = self.replica.take();
+            self.halt(Error::LeadershipLost);
+        }
+    }
+
+    /// Ends this server's part in raft. The writes that wait fail with this error.
+    fn halt(&mut self, error: Error) {
         self.stand_down();
         self.replica = None;
         for (_, answer) in self.writers.drain() {

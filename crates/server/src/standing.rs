@@ -62,7 +62,7 @@ impl Standing {
             view = Arc::new(ClusterView { leads: false, led_term: 0, leader, ..ClusterView::clone(&view) });
         }
         if self.is_withheld {
-            // Expelled servers may still elect one of themselves.
+            // The replica's thread halts only at its next turn.
             view = Arc::new(ClusterView { leads: false, led_term: 0, leader: None, ..ClusterView::clone(&view) });
         }
         (view, self.is_readable && !is_behind && !self.is_withheld)

@@ -133,7 +133,7 @@ impl LocalServer {
     }
 
     pub(crate) fn view(&self) -> View<'static> {
-        // An expelled server gives all calls back at once, even if `peers.json` has made it a leader.
+        // An expelled server gives all calls back at once.
         if self.withholds_state() {
             return View::Expelled;
         }

@@ -536,14 +536,7 @@ fn an_expelled_leader_gets_nothing_more_and_a_host_that_was_off_catches_up() {
     founder.agent.crash();
     founder.host.prepare_recovery();
     let alone = founder.host.start();
-    wait_until("it has elected itself", || {
-        founder
-            .host
-            .home
-            .log()
-            .split_once("found peers.json")
-            .is_some_and(|(_, rest)| rest.contains("leadership acquired"))
-    });
+    founder.host.home.logged("found peers.json");
     alone.put("/v1/kv/lost", "1").header("X-Consul-Token", &founder.token).status(500).contains("was expelled");
 }
 
@@ -575,8 +568,8 @@ fn after_a_lost_majority_a_client_agent_lists_the_peers_and_expel_waits_for_no_l
     assert!(said.contains("gossip key is replaced") && said.contains("are off: s3"), "{said}");
 }
 
-#[test]
-fn a_lost_majority_learns_of_its_expulsion_although_it_has_elected_a_leader() {
+/// Two of three servers are off. The third is recovered, expels them, and is off too. Returns it, them and the token.
+fn expelled_majority() -> (Host, [Host; 2], String) {
     let founder = Founder::new(Host::new("s1"), &[]);
     let lost = ["s2", "s3"].map(|name| founder.add(name, &["-server"]));
     founder.await_healthy_voters(&founder.agent, 3);
@@ -593,9 +586,37 @@ fn a_lost_majority_learns_of_its_expulsion_although_it_has_elected_a_leader() {
         wait_until("it is expelled", || founder.order(&["cluster", "expel", name]).is_ok());
     }
 
-    // The two get their certificates from their own leader.
     let Founder { host, agent, token } = founder;
     agent.crash();
+    (host, lost, token)
+}
+
+#[test]
+fn a_server_that_knows_of_its_expulsion_makes_no_majority_with_one_that_does_not() {
+    let (host, [first, second], token) = expelled_majority();
+    let write = |agent: &Process| agent.put("/v1/kv/a", "1").header("X-Consul-Token", &token).send();
+    let role = |agent: &Process| {
+        agent.get("/v1/agent/self").header("X-Consul-Token", &token).json()["Stats"]["raft"]["state"].take()
+    };
+
+    let survivor = host.start();
+    let informed = first.start();
+    wait_until("it knows of its expulsion", || write(&informed).text().contains("was expelled"));
+    survivor.crash();
+
+    let unaware = second.start();
+    for _ in 0..2 {
+        assert_eq!(write(&unaware).code, 500);
+    }
+    unaware.get("/v1/status/leader").expect(200, "\"\"");
+    assert_eq!(role(&informed), "Follower");
+}
+
+#[test]
+fn a_lost_majority_learns_of_its_expulsion_although_it_has_elected_a_leader() {
+    let (host, lost, token) = expelled_majority();
+
+    // The two get their certificates from their own leader.
     let returned = lost.each_ref().map(Host::start);
     let write = |agent: &Process| agent.put("/v1/kv/a", "1").header("X-Consul-Token", &token).send();
     wait_until("they have a leader", || returned.iter().all(|agent| write(agent).code == 200));
