@@ -280,6 +280,7 @@ impl Route {
     /// The leader's RPC address; empty if there is none.
     pub async fn leader_address(&self) -> Result<String, Error> {
         match self.answering_server() {
+            Some(server) if server.is_cut_off_leader().await => Ok(String::new()),
             Some(server) => Ok(server.leader_address().unwrap_or_default()),
             None => self.ask_public(&rpc::LEADER).await,
         }

@@ -9,6 +9,7 @@ mod arrival;
 pub(crate) mod call;
 pub(crate) mod calling;
 mod catch_up;
+mod cut_off;
 pub mod endpoint;
 pub(crate) mod federation;
 pub mod follow;

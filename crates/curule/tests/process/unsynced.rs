@@ -240,6 +240,21 @@ fn a_write_outlasts_a_block_between_all_servers_that_is_longer_than_the_hold() {
 }
 
 #[test]
+fn a_leader_that_is_cut_off_stops_saying_so_before_it_steps_down() {
+    in_own_network("unsynced::a_leader_that_is_cut_off_stops_saying_so_before_it_steps_down", |net| {
+        let servers = three_with(net, "performance { raft_multiplier = 10 }");
+        let leader = servers.iter().find(leads).expect("one of them leads");
+        let losses = || leader.home.log().matches("leadership lost").count();
+        let before = losses();
+
+        leader.node.cut();
+        wait_until("it names no leader", || leader.process.get("/v1/status/leader").json() == "");
+        assert_eq!(this(&leader.process)["Stats"]["consul"]["leader"], "false");
+        assert_eq!(losses(), before);
+    });
+}
+
+#[test]
 fn a_follower_forwards_new_writes_as_soon_as_a_block_has_ended() {
     in_own_network("unsynced::a_follower_forwards_new_writes_as_soon_as_a_block_has_ended", |net| {
         let servers = three_with(net, PATIENT);

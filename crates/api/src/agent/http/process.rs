@@ -117,8 +117,8 @@ fn xds_support(ports: crate::GrpcPorts) -> Option<serde_json::Value> {
 async fn stats(api: &Api) -> BTreeMap<&'static str, BTreeMap<String, String>> {
     let owned =
         |figures: BTreeMap<&str, String>| figures.into_iter().map(|(name, figure)| (name.to_owned(), figure)).collect();
-    let mut stats: BTreeMap<_, _> =
-        process_stats(api).into_iter().map(|(part, figures)| (part, owned(figures))).collect();
+    let parts = process_stats(api).into_iter().chain(server_stats(api).await);
+    let mut stats: BTreeMap<_, _> = parts.map(|(part, figures)| (part, owned(figures))).collect();
     for (part, wan) in [("serf_lan", false), ("serf_wan", true)] {
         if let Some(figures) = api.agent.pool_stats(wan).await {
             stats.insert(part, figures);
@@ -143,7 +143,7 @@ fn known_datacenters(api: &Api) -> usize {
 }
 
 /// The statistics of a server, or of a client agent.
-fn server_stats(api: &Api) -> Vec<(&'static str, BTreeMap<&'static str, String>)> {
+async fn server_stats(api: &Api) -> Vec<(&'static str, BTreeMap<&'static str, String>)> {
     let settings = &api.settings;
     let acl = if settings.acls { "enabled" } else { "disabled" };
     let Some(server) = api.cluster.server() else {
@@ -151,10 +151,17 @@ fn server_stats(api: &Api) -> Vec<(&'static str, BTreeMap<&'static str, String>)
         let figures = [("acl", acl.to_owned()), ("known_servers", known), ("server", "false".to_owned())];
         return vec![("consul", BTreeMap::from(figures))];
     };
-    let raft = server.stats();
+
+    let mut raft = server.stats();
+    let mut leader = server.leader_address().unwrap_or_default();
+    if server.is_cut_off_leader().await {
+        raft.is_leader = false;
+        raft.role = server::Role::Follower;
+        leader.clear();
+    }
+
     // Compat: these can be compared with the indexes of responses, also after a restore.
     let shown = |index: u64| if index == 0 { 0 } else { index + raft.ahead }.to_string();
-    let leader = server.leader_address().unwrap_or_default();
     let configuration: Vec<String> = server
         .raft_configuration()
         .iter()
@@ -244,7 +251,6 @@ fn process_stats(api: &Api) -> BTreeMap<&'static str, BTreeMap<&'static str, Str
         ),
     ]);
     stats.insert("curule", curule_stats(api));
-    stats.extend(server_stats(api));
     stats
 }
 
