@@ -109,12 +109,12 @@ impl Agent {
 
             let servers = || members.iter().filter(|member| member.tag("role") == "consul");
             let failed = servers().filter(|member| member.status == MemberStatus::Failed).choose(&mut rand::rng());
-            let Some((member, server)) = failed.and_then(|member| Some((member, consul::server(member)?))) else {
-                continue;
-            };
-
             let is_needed = servers().all(|member| member.status != MemberStatus::Alive);
-            if is_needed && net::dial::tcp(&server.address.to_string(), Some(PROBE_INTERVAL)).await.is_ok() {
+            let Some(failed) = failed.filter(|_| is_needed) else { continue };
+
+            let Some(member) = self.to_reconnect(failed).await else { continue };
+            let Some(server) = consul::server(&member) else { continue };
+            if net::dial::tcp(&server.address.to_string(), Some(PROBE_INTERVAL)).await.is_ok() {
                 let _ = self.join(&[member.address.to_string()], false).await;
                 pause += REJOIN_REST;
             }

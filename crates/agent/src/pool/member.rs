@@ -390,6 +390,11 @@ impl Pool {
         self.shared.handle.run(|serf: &mut Serf, _, _: &mut Vec<Output>| serf.is_rejoining()).await.unwrap_or(false)
     }
 
+    pub(super) async fn to_reconnect(&self, failed: Member) -> Option<Member> {
+        let choose = move |serf: &mut Serf, now, _: &mut Vec<Output>| serf.to_reconnect(now, &failed);
+        self.shared.handle.run(choose).await.ok()
+    }
+
     pub(super) async fn user_event(&self, name: String, payload: Bytes) -> Result<(), String> {
         let fire = move |serf: &mut Serf, now, out: &mut Vec<Output>| serf.user_event(now, &name, payload, false, out);
         self.shared.handle.run(fire).await.map_err(|stopped| stopped.to_string())?

@@ -327,6 +327,14 @@ impl Agent {
         drop(migrating.wait_for(|migrating| migrating.is_none_or(|migrating| migrating.joins_wan)).await);
     }
 
+    /// The LAN member to join instead of this failed one.
+    pub(crate) async fn to_reconnect(
+        &self,
+        failed: &gossip::serf::member::Member,
+    ) -> Option<gossip::serf::member::Member> {
+        self.pool(false)?.to_reconnect(failed.clone()).await
+    }
+
     fn pool(&self, wan: bool) -> Option<&Pool> {
         let pools = self.shared.pools.get()?;
         if wan { pools.wan.as_ref() } else { Some(&pools.lan) }

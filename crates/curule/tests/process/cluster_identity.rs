@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::time::Duration;
 
 use conformance::{Agent, Value};
 use nix::sys::signal::Signal;
@@ -118,6 +119,33 @@ fn running_and_restarted_agents_follow_rebuilt_servers() {
         wait_until("it reads from the new server", || reads(agent, "new"));
         wait_until("it announces the new ID", || tag(&new, name, CLUSTER) == new_id);
     }
+}
+
+#[test]
+fn an_agent_does_not_follow_a_former_server_into_another_cluster() {
+    let mut own = Fixture::servers(3).start_for_faults();
+    write_owner(&own[0].1, "own");
+    let (_home, agent) = client("c1", FAST, &own[..1]);
+    tag(&agent, "s3", CLUSTER);
+
+    let former = own.remove(2);
+    let gossip_port = lan(&former.1).replace("127.0.0.1:", "-serf-lan-port=");
+    let rpc_port = format!("-server-port={}", tag(&agent, "s3", "port"));
+    former.1.crash();
+    wait_until("s3 has failed", || !alive(&agent).contains_key("s3"));
+
+    // Servers that fail within 10 s count as failing together.
+    std::thread::sleep(Duration::from_secs(11));
+    drop(own);
+    wait_until("the others have failed", || alive(&agent).len() == 1);
+
+    let other_home = server_home("s3", "", &["-bootstrap-expect=1", &gossip_port, &rpc_port]);
+    let other = other_home.start();
+    write_owner(&other, "other");
+
+    // The agent tries one of its three servers every 2 s.
+    std::thread::sleep(Duration::from_secs(15));
+    assert!(!alive(&other).contains_key("c1") && !alive(&agent).contains_key("s3"));
 }
 
 #[test]

@@ -366,6 +366,12 @@ impl Serf {
         self.pool.roster.members()
     }
 
+    /// The member to join instead of this failed one, whose address may serve another cluster by now.
+    #[must_use]
+    pub fn to_reconnect(&self, now: Now, failed: &Member) -> Member {
+        self.pool.to_reconnect(now, failed).clone()
+    }
+
     #[must_use]
     pub fn member(&self, name: &str) -> Option<&Member> {
         self.pool.roster.get(name)

@@ -513,7 +513,7 @@ impl Pool {
         }
         if now >= self.reconnect_at {
             self.reconnect_at = now + self.config.reconnect_interval;
-            self.choose_reconnect();
+            self.choose_reconnect(now);
         }
         if now >= self.check_queues_at {
             self.check_queues_at = now + self.config.queue_check_interval;
@@ -539,8 +539,12 @@ impl Pool {
         }
     }
 
+    pub(super) fn to_reconnect<'m>(&'m self, now: Now, chosen: &'m Member) -> &'m Member {
+        merge::to_reconnect(now, chosen, self.roster.members(), self.roster.failures())
+    }
+
     /// Chooses a failed member to try again. All alive members together try each failed one about once an interval.
-    fn choose_reconnect(&mut self) {
+    fn choose_reconnect(&mut self, now: Now) {
         let failed = self.roster.failed();
         if failed == 0 || self.standing != SerfState::Alive {
             return;
@@ -551,7 +555,7 @@ impl Pool {
             return;
         }
         let at = self.rng.random_range(0..failed);
-        if let Some(member) = self.roster.failed_member(at) {
+        if let Some(member) = self.roster.failed_member(at).map(|chosen| self.to_reconnect(now, chosen)) {
             let peer = Peer { name: member.name.clone(), address: member.address };
             self.log(Level::Info, format!("serf: attempting reconnect to {} {}", peer.name, peer.address));
             self.reconnect = Some(peer);

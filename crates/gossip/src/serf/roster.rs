@@ -115,6 +115,11 @@ impl Roster {
         self.get(name)
     }
 
+    /// Each failed member, with the time of its failure.
+    pub(super) fn failures(&self) -> impl Iterator<Item = (&Member, Now)> + Clone {
+        self.failed.iter().filter_map(|name| self.entries.get(name)).map(|entry| (&entry.member, entry.gone_at))
+    }
+
     /// Memberlist reports `node` as alive.
     pub(super) fn joined(&mut self, now: Now, node: &Node, tags: Tags) -> Joined {
         let known = self.entries.get(&node.name).map(|entry| (entry.member.status, entry.status_time, entry.gone_at));

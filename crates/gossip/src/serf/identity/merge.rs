@@ -5,9 +5,16 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::time::Duration;
 
-use super::{Identity, is_live, is_live_server};
+use super::{Identity, is_live, is_live_server, is_server};
+use crate::io::Now;
 use crate::serf::member::Member;
+
+/// Members that are declared dead within this time have probably failed together.
+const TOGETHER: Duration = Duration::from_secs(10);
+/// After this time without a server, a rebuild at any old address is more likely than the return of the last server.
+const PATIENCE: Duration = Duration::from_mins(5);
 
 /// Why two pools stay apart.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -78,6 +85,27 @@ pub(crate) fn check_rumour<'m>(
         Some(&ours) if !our_ids.contains(&theirs) => Err(OtherCluster { member: told.name.clone(), theirs, ours }),
         _ => Ok(()),
     }
+}
+
+/// The failed member to try instead of `chosen`. A pool without a live server merges with any other, and the address of a
+/// member that failed earlier may serve another cluster by now. So at first, only the servers that failed last
+/// count as rebuilt.
+pub(crate) fn to_reconnect<'m>(
+    now: Now,
+    chosen: &'m Member,
+    ours: impl Iterator<Item = &'m Member>,
+    failures: impl Iterator<Item = (&'m Member, Now)> + Clone,
+) -> &'m Member {
+    if identified(ours).next().is_some() {
+        return chosen;
+    }
+
+    let servers = failures.clone().filter(|(member, _)| is_server(member) && cluster_of(member).is_some());
+    let last = servers.max_by_key(|(_, at)| *at).filter(|(_, at)| now < *at + PATIENCE);
+    let Some((last, lost_at)) = last else { return chosen };
+
+    let mut earlier = failures.filter(|(_, at)| *at + TOGETHER < lost_at);
+    if earlier.any(|(member, _)| member.name == chosen.name) { last } else { chosen }
 }
 
 fn cluster_of(member: &Member) -> Option<u64> {

@@ -74,6 +74,10 @@ fn is_live(member: &Member) -> bool {
     !matches!(member.status, MemberStatus::Left | MemberStatus::Failed)
 }
 
+fn is_server(member: &Member) -> bool {
+    member.tag("role") == "consul"
+}
+
 fn is_live_server(member: &Member) -> bool {
-    is_live(member) && member.tag("role") == "consul"
+    is_live(member) && is_server(member)
 }

@@ -108,3 +108,34 @@ fn an_agent_that_has_refused_the_new_servers_and_missed_their_join_asks_its_pool
     network.run(4 * S);
     assert_eq!(network.alive_at("a"), "Babm");
 }
+
+/// Another cluster has got the address of the server `C`. Then `A`, the last server of `a`, has failed.
+fn after_a_reused_address() -> Network {
+    let mut network = two_clusters();
+    network.start_member("C:1");
+    network.join("C", "A");
+    network.run(5 * S);
+
+    network.members.remove("C");
+    network.run(60 * S);
+    network.start_member("C:2");
+    network.join("C", "B");
+    network.members.remove("A");
+    network.run(200 * S);
+    network
+}
+
+#[test]
+fn an_agent_follows_only_the_address_of_its_last_server_at_first() {
+    let mut network = after_a_reused_address();
+    assert_eq!(network.alive_at("a"), "a");
+
+    network.start_member("A:3");
+    network.run(31 * S);
+    assert_eq!(network.alive_at("a"), "Aa");
+}
+
+#[test]
+fn an_agent_follows_the_address_of_any_server_in_the_end() {
+    after_a_reused_address().until(600 * S, |network| network.alive_at("a").contains('C'));
+}
