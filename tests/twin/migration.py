@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import itertools
 import time
 from collections.abc import Callable, Iterator
@@ -9,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from deployment import START_TIMEOUT_S, Broken, Deployment, Pending
+from operations import Op
 
 COMMANDS = ("compare", "take-over", "roll-back", "take-over", "finish")
 """One for each run. The next run begins with a new deployment."""
@@ -21,6 +23,13 @@ def wait_until(what: str, is_so: Callable[[], object]) -> None:
         if time.monotonic() > deadline:
             raise Broken(f"gave up waiting until {what}")
         time.sleep(0.005)
+
+
+def without_tag_override(op: Op) -> Op:
+    """If a full sync of Consul's agent overlaps such a registration, it takes the old tags back from the catalog."""
+    if op.kind != "agent.add-service":
+        return op
+    return dataclasses.replace(op, body={key: op.body[key] for key in op.body if key.lower() != "enabletagoverride"})
 
 
 class Migration(Deployment):
