@@ -26,7 +26,9 @@ use crate::{
 
 const MILLISECOND: i64 = 1_000_000;
 
-type Wire = Arc<Mutex<VecDeque<(u64, RaftMessage, Option<State>)>>>;
+type Wire = Arc<Mutex<VecDeque<Sent>>>;
+/// A message with its receiver, and the state of a snapshot.
+type Sent = (u64, RaftMessage, Option<State>);
 
 struct TestOutbox(Wire);
 
@@ -52,6 +54,9 @@ struct Pool {
     timing: Timing,
     /// Heartbeats name no tick.
     is_older: bool,
+    delay_ms: i64,
+    /// The messages that are under way, each with the time of its arrival.
+    delayed: VecDeque<(Moment, Sent)>,
 }
 
 fn founding(ids: &[&str]) -> Configuration {
@@ -82,6 +87,8 @@ impl Pool {
             turns: BTreeMap::new(),
             timing,
             is_older: false,
+            delay_ms: 0,
+            delayed: VecDeque::new(),
         };
         for id in ids {
             pool.add(id, Some(founding(ids)));
@@ -119,7 +126,9 @@ impl Pool {
             }
             // Answers arrive in the next step.
             let said = std::mem::take(&mut *self.wire.lock().unwrap());
-            for (to, mut parcel, state) in said {
+            let arrival = self.now.after_ns(self.delay_ms * MILLISECOND);
+            self.delayed.extend(said.into_iter().map(|sent| (arrival, sent)));
+            while let Some((_, (to, mut parcel, state))) = self.delayed.pop_front_if(|(at, _)| *at <= self.now) {
                 if self.is_older {
                     parcel.message.request_snapshot = parcel.message.request_snapshot.min(1);
                 }

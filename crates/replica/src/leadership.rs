@@ -16,6 +16,8 @@ use crate::{Error, Lease, Moment, ProposalId, Replica, Turn};
 
 /// Maximum number of rounds in flight. Heartbeats are sent every few ticks, and a leader without responses steps down.
 const ROUNDS_MAX: usize = 1024;
+/// Three heartbeats are missing by then. The followers wait for ten ticks before they elect another leader.
+const DOUBT_TICKS: i64 = 6;
 
 /// The role of this server in raft.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -95,6 +97,14 @@ impl Replica {
     #[must_use]
     pub fn is_unanswered(&self, now: Moment) -> bool {
         self.is_leader() && !self.is_alone() && self.rounds.are_overdue(now)
+    }
+
+    /// From when this leader may be cut off, unless a majority answers before. A slow link alone never gets there.
+    #[must_use]
+    pub fn doubted_from(&self) -> Option<Moment> {
+        let (term, tick_ns) = self.led;
+        let is_current = self.is_leader() && !self.is_alone() && term == self.node.raft.term;
+        self.rounds.answered_at.filter(|_| is_current).map(|at| at.after_ns(DOUBT_TICKS * tick_ns))
     }
 
     /// Tells readers whether this server leads at a given moment.

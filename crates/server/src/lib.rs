@@ -256,6 +256,8 @@ pub(crate) struct Shared {
     force_leaves: changing::Sender<Vec<String>>,
     /// The time of the last contact with the leader, in nanoseconds; zero if there was none.
     heard: AtomicU64,
+    /// See [`Replica::doubted_from`]. `u64::MAX` stands for never.
+    doubted_from: AtomicU64,
     registry: Arc<Registry>,
     answers: ResponseCache,
     tokens: tokens::Tokens,
@@ -505,6 +507,7 @@ impl Server {
             position: changing::Sender::default(),
             force_leaves: changing::Sender::new(Vec::new()),
             heard: AtomicU64::new(0),
+            doubted_from: AtomicU64::new(u64::MAX),
             answers: ResponseCache::new(Arc::clone(&registry), answers::BYTES_MAX),
             tokens: tokens::Tokens::new(&config.datacenter, config.acls),
             history,
@@ -636,6 +639,13 @@ impl Server {
             return Duration::ZERO;
         }
         Duration::from_nanos(now().0.saturating_sub(self.shared.heard.load(Ordering::Acquire)))
+    }
+
+    /// For how long this leader has had reason to think that it is cut off.
+    #[must_use]
+    pub fn doubted_for(&self) -> Option<Duration> {
+        let nanos = now().0.checked_sub(self.shared.doubted_from.load(Ordering::Acquire));
+        nanos.filter(|_| self.is_leader()).map(Duration::from_nanos)
     }
 
     /// Raft's configuration.

@@ -363,6 +363,7 @@ impl ReplicaLoop {
         if let Some(heard) = replica.last_contact(now()) {
             self.shared.heard.store(heard.0, Ordering::Release);
         }
+        self.shared.doubted_from.store(replica.doubted_from().map_or(u64::MAX, |from| from.0), Ordering::Release);
         if turn.leadership_changed {
             log_role_change(known.leads_raft(), replica);
         }

@@ -1,29 +1,36 @@
 //! Keeps a leader that is cut off from saying that it leads. It steps down only seconds after the others have replaced it.
 //!
-//! Invariants: this changes only what an operator is told. A slow disk changes nothing, because the ports stay open.
+//! Invariants: this changes only what an operator is told. Slow disks and links change nothing, because the ports of the
+//! followers still take connections.
 
+use std::future::ready;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 
 use crate::LocalServer;
 
-/// The others wait a little longer before they elect a leader.
-const SILENCE: Duration = Duration::from_millis(500);
+/// A link may have just become slow. Compat: with the wait for the doubt, this is the 2.5 s that a leader of Consul waits.
+const PATIENCE: Duration = Duration::from_secs(2);
+const PROBE_MIN: Duration = Duration::from_millis(100);
 
 impl LocalServer {
-    /// Whether this server leads, but has no lease and cannot connect to a majority.
+    /// Whether this server leads, but hears no majority and cannot connect to one. It waits only in such a silence.
     pub async fn is_cut_off_leader(&self) -> bool {
-        if !self.is_leader() || self.last_contact() < SILENCE {
-            return false;
-        }
+        let Some(doubted_for) = self.doubted_for() else { return false };
+        let timeout = PATIENCE.saturating_sub(doubted_for).max(PROBE_MIN);
 
         let voters: Vec<_> = self.raft_configuration().into_iter().filter(|peer| peer.voter).collect();
-        let others =
-            voters.iter().filter(|peer| peer.id != self.node_id()).filter_map(|peer| peer.address.parse().ok());
-        let answers = join_all(others.map(|other| self.parts.pings.takes_connections(self.client(), other))).await;
+        let others = voters.iter().filter(|peer| peer.id != self.node_id());
+        let addresses = others.filter_map(|peer| peer.address.parse().ok());
+        let probes: FuturesUnordered<_> =
+            addresses.map(|other| self.parts.pings.reaches_follower(self.client(), other, timeout)).collect();
 
-        let reached = 1 + answers.into_iter().filter(|is_open| *is_open).count();
-        2 * reached <= voters.len()
+        let needed = voters.len() / 2;
+        let reached = probes.filter(|is_open| ready(*is_open)).take(needed).count().await;
+
+        // Answers may have arrived meanwhile, or the server may have stepped down.
+        !self.is_leader() || reached < needed && self.doubted_for().is_some()
     }
 }

@@ -249,3 +249,24 @@ fn a_candidate_whose_requests_were_lost_wins_in_the_same_term() {
     pool.pass(1200);
     assert_eq!(reign(&mut pool), candidate);
 }
+
+#[test]
+fn a_leader_is_doubted_before_it_is_replaced_but_not_on_a_slow_link() {
+    let is_doubted = |pool: &Pool, leader| pool.replicas[&leader].doubted_from().is_some_and(|from| from <= pool.now);
+
+    let (mut pool, old) = adaptive();
+    pool.cut.insert(old);
+    pool.pass(500);
+    assert!(is_doubted(&pool, old) && pool.leaders() == [old]);
+
+    // Each message takes 0.8 s.
+    let mut pool = Pool::timed(&["a", "b", "c"], Timing::of_multiplier(5));
+    pool.pass(10_000);
+    let leader = reign(&mut pool).0;
+    pool.delay_ms = 800;
+    pool.pass(5000);
+    for _ in 0..200 {
+        pool.pass(50);
+        assert!(pool.leaders() == [leader] && !is_doubted(&pool, leader));
+    }
+}

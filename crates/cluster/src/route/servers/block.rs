@@ -39,6 +39,11 @@ impl Pings {
         self.port(client, server, HURRIED_TIMEOUT).await == Port::Closed
     }
 
+    /// It has its own probes, because they may take longer than a write should wait for one.
+    pub(crate) async fn reaches_follower(&self, client: &RpcClient, server: SocketAddr, timeout: Duration) -> bool {
+        self.followers.run(server, HURRIED_TIMEOUT, client.pool.port_of(server, timeout)).await == Port::Open
+    }
+
     /// Makes new calls leave a silent session if the server answers on a new connection. A follower needs this, because it
     /// has no other server to try. Client agents are too many: they would fill the queue of a frozen server's port.
     pub(crate) async fn replace_stuck_session(&self, client: &RpcClient, server: SocketAddr) -> Infallible {

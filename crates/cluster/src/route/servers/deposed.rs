@@ -31,6 +31,7 @@ const FIRST_LEADER: Backoff = Backoff::millis(500, 30_000);
 pub(crate) struct Pings {
     last: PerServer<Ping>,
     pub(super) ports: Shared<Port>,
+    pub(super) followers: Shared<Port>,
     pub(super) new_connections: Shared<()>,
 }
 
