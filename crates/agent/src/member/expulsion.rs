@@ -24,7 +24,7 @@ const INQUIRY_INTERVAL: Duration = Duration::from_secs(5);
 const INQUIRY_WAIT: Duration = Duration::from_secs(10);
 
 impl Membership {
-    /// On a server: returns when one that gossip does not see says that this host was expelled.
+    /// On a server: returns when another one says that this host was expelled.
     ///
     /// A lost majority that returns after a recovery can elect its own leader, which would renew its certificates.
     pub(super) async fn until_expelled_elsewhere(&self, agent: &Agent) {
@@ -32,12 +32,13 @@ impl Membership {
 
         loop {
             let stored = self.stored();
-            let live = live_servers(agent);
             let listed = stored.grant.servers.iter().map(|other| &other.addresses.rpc);
             let others = listed.filter(|other| **other != server.config().address);
-            let absent = others.filter_map(|other| other.parse().ok()).filter(|other| !live.contains(other));
+            let others = others.filter_map(|other| other.parse().ok()).collect();
+            let asked = to_ask(others, &live_servers(agent), server.leader().is_some());
 
-            let inquiries: FuturesUnordered<_> = absent.map(|other| self.is_expelled_at(other, server)).collect();
+            let inquiries: FuturesUnordered<_> =
+                asked.into_iter().map(|other| self.is_expelled_at(other, server)).collect();
             if inquiries.any(ready).await {
                 return self.note_expulsion();
             }
@@ -80,5 +81,24 @@ impl Membership {
             agent.shared.servers_changed.notify_one();
         }
         self.store(agent, self.stored()).await;
+    }
+}
+
+/// The servers that may know more than this one. Gossip goes on for a while after an expulsion, but the heartbeats do not.
+fn to_ask(mut others: Vec<SocketAddr>, live: &[SocketAddr], has_leader: bool) -> Vec<SocketAddr> {
+    others.retain(|other| !has_leader || !live.contains(other));
+    others
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{SocketAddr, to_ask};
+
+    #[test]
+    fn a_server_without_a_leader_also_asks_those_that_gossip_sees() {
+        let [live, absent] = [1, 2].map(|port| SocketAddr::from(([10, 0, 0, 1], port)));
+
+        assert_eq!(to_ask(vec![live, absent], &[live], true), [absent]);
+        assert_eq!(to_ask(vec![live, absent], &[live], false), [live, absent]);
     }
 }
