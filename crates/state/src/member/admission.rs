@@ -49,7 +49,7 @@ impl fmt::Display for Refusal {
                 f.write_str("this host was expelled. It needs an empty data directory and a new invitation")
             }
             Refusal::UnknownInvitation => f.write_str("the cluster does not know this invitation"),
-            Refusal::Revoked => f.write_str("the invitation was revoked. Expelling a server revokes all of them"),
+            Refusal::Revoked => f.write_str("the invitation was revoked. Expelling its group or any server does that"),
             Refusal::Used => f.write_str("the invitation was used already"),
             Refusal::Expired(at) => {
                 write!(f, "the invitation expired at {}, by the leader's clock", GoTime::from_unix(*at, 0))
