@@ -8,7 +8,7 @@
 use raft::eraftpb::EntryType;
 use state::acl::AclCommand;
 use state::ca::CaCommand;
-use state::catalog::{NodeService, RegisterRequest, SERF_HEALTH};
+use state::catalog::{DeregisterRequest, NodeService, RegisterRequest, SERF_HEALTH};
 use state::health::{CRITICAL, external};
 use state::kv::history::Verb;
 use state::member::MemberCommand;
@@ -37,9 +37,7 @@ fn is_clients_write(command: &Command, state: &State, wall: GoTime) -> bool {
         Command::Autopilot(_) => state.autopilot_config().is_some(),
         Command::KeyHistory(request) => request.op != Verb::Upkeep,
         Command::Register(request) => !is_from_agent(request, state),
-        Command::Deregister(request) => {
-            !(request.service_id.is_empty() && request.check_id.is_empty() && has_agent(&request.node, state))
-        }
+        Command::Deregister(request) => !has_agent(&request.node, state) || removes_service_or_check(request, state),
         // The session expires in the other history too.
         Command::Session(request) if request.op == DESTROY => {
             state.session_by_id(&request.session.id).is_some_and(|session| session.ttl_ns() == 0)
@@ -50,6 +48,15 @@ fn is_clients_write(command: &Command, state: &State, wall: GoTime) -> bool {
         Command::Txn(request) => !is_external_result(&request.ops, state),
         _ => true,
     }
+}
+
+/// An agent that has crashed repeats its last removals, which then find nothing.
+fn removes_service_or_check(request: &DeregisterRequest, state: &State) -> bool {
+    let DeregisterRequest { node, service_id, check_id, peer_name, .. } = request;
+    let has_service = !service_id.is_empty() && state.service_on(node, service_id).is_some();
+    let has_check = !check_id.is_empty() && state.check_on(node, check_id).is_some();
+
+    has_service || has_check || !peer_name.is_empty()
 }
 
 /// Whether it stores the status of an external check, and perhaps removes the service of a check that stays critical.
@@ -212,6 +219,7 @@ mod tests {
             (register("client", Some("web"), None), true),
             (register("client", Some("web"), Some("alive")), false),
             (deregister("client", "web"), true),
+            (deregister("client", "web"), false),
             (deregister("client", ""), false),
             (register("external", None, None), true),
             (deregister("external", ""), true),
