@@ -1,7 +1,7 @@
 //! Keeps a leader that is cut off from saying that it leads. It steps down only seconds after the others have replaced it.
 //!
-//! Invariants: this changes only what an operator is told. Slow disks and links change nothing, because the ports of the
-//! followers still take connections.
+//! Invariants: this changes only the status and the readiness, not where calls go. Slow disks and links change nothing,
+//! because the ports of the followers still take connections.
 
 use std::future::ready;
 use std::time::Duration;
