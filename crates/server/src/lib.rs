@@ -256,6 +256,8 @@ pub(crate) struct Shared {
     force_leaves: changing::Sender<Vec<String>>,
     /// The time of the last contact with the leader, in nanoseconds; zero if there was none.
     heard: AtomicU64,
+    /// This server was the leader at that time.
+    heard_as_leader: AtomicBool,
     /// See [`Replica::doubted_from`]. `u64::MAX` stands for never.
     doubted_from: AtomicU64,
     registry: Arc<Registry>,
@@ -507,6 +509,7 @@ impl Server {
             position: changing::Sender::default(),
             force_leaves: changing::Sender::new(Vec::new()),
             heard: AtomicU64::new(0),
+            heard_as_leader: AtomicBool::new(false),
             doubted_from: AtomicU64::new(u64::MAX),
             answers: ResponseCache::new(Arc::clone(&registry), answers::BYTES_MAX),
             tokens: tokens::Tokens::new(&config.datacenter, config.acls),
@@ -639,6 +642,12 @@ impl Server {
             return Duration::ZERO;
         }
         Duration::from_nanos(now().0.saturating_sub(self.shared.heard.load(Ordering::Acquire)))
+    }
+
+    /// Whether this server itself was the leader at its last contact.
+    #[must_use]
+    pub fn led_last(&self) -> bool {
+        self.shared.heard_as_leader.load(Ordering::Acquire)
     }
 
     /// For how long this leader has had reason to think that it is cut off.

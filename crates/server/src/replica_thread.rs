@@ -360,8 +360,10 @@ impl ReplicaLoop {
         }
         let (stage, known) = (replica.stage(), Arc::clone(&self.shared.position.borrow()));
         self.shared.relays.store(stage.is_some_and(Stage::relays), Ordering::Release);
-        if let Some(heard) = replica.last_contact(now()) {
-            self.shared.heard.store(heard.0, Ordering::Release);
+        if let Some(heard) = replica.last_contact(now())
+            && self.shared.heard.swap(heard.0, Ordering::AcqRel) != heard.0
+        {
+            self.shared.heard_as_leader.store(replica.role() == Role::Leader, Ordering::Release);
         }
         self.shared.doubted_from.store(replica.doubted_from().map_or(u64::MAX, |from| from.0), Ordering::Release);
         if turn.leadership_changed {

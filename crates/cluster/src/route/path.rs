@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::call::Request;
 use super::handle::Role;
-use super::router::{Router, View};
+use super::router::{Loss, Router, View};
 use super::servers::{Datacenter, Vetting};
 use crate::rpc::RpcClient;
 use crate::{Error, LocalServer, Route, Servers};
@@ -65,12 +65,13 @@ impl Path<'_> {
         (client, vetting)
     }
 
-    /// Whether a call that has found no leader waits a little longer. If a server's port is closed, that has no use.
+    /// Whether a call that has found no leader waits longer. If a server's port is closed, that has no use.
     pub(super) async fn may_hold_longer(&self, router: &mut Router, began: Instant) -> bool {
         let Path::Server(server) = self else { return false };
         let servers = server.expected().servers;
         let can_elect = servers.len() > 1 && matches!(server.view(), View::Server { has_left: false, .. });
-        if !can_elect || !router.extend(server.last_contact(), began.elapsed()) {
+        let loss = Loss { ago: server.last_contact(), was_leader: server.led_last() };
+        if !can_elect || !router.extend(loss, began.elapsed()) {
             return false;
         }
 

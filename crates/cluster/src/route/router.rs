@@ -76,6 +76,14 @@ pub enum Leader {
     Other(SocketAddr),
 }
 
+/// A server's last contact with a leader.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Loss {
+    pub ago: Duration,
+    /// It was that leader itself.
+    pub was_leader: bool,
+}
+
 /// A server that accepts RPCs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KnownServer {
@@ -205,11 +213,14 @@ impl Router {
     }
 
     /// Lets a call at a server wait longer if it began just after the last contact with a leader. Returns whether it may
-    /// go on. Compat: Consul notices that loss after about 9 s, and what it forwards meanwhile outlasts a short fault.
-    pub(crate) fn extend(&mut self, since_contact: Duration, now: Duration) -> bool {
+    /// go on. Compat: a follower of Consul notices that loss after about 10 s. What it forwards meanwhile waits for the
+    /// keep-alive of its session, which takes 10 to 40 s.
+    pub(crate) fn extend(&mut self, loss: Loss, now: Duration) -> bool {
         let Plan { hold, blocks, patience, .. } = self.plan;
-        let unnoticed = hold.saturating_add(hold / 4).saturating_sub(since_contact.saturating_sub(now));
-        let deadline = hold.saturating_add(unnoticed);
+        let began_after = loss.ago.saturating_sub(now);
+        let is_unnoticed = !loss.was_leader && began_after < hold.saturating_mul(3) / 2;
+        let after_loss = if is_unnoticed { hold.saturating_mul(4) } else { hold.saturating_mul(9) / 4 };
+        let deadline = after_loss.saturating_sub(began_after);
 
         let extends = patience == Patience::Full && blocks.is_zero() && deadline > self.deadline && !self.is_extended;
         if extends {

@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use super::{Contact, KnownServer, Leader, Patience, Plan, Router, Step, Target, View};
+use super::{Contact, KnownServer, Leader, Loss, Patience, Plan, Router, Step, Target, View};
 use crate::Error;
 use crate::rpc::limits::Exceeded;
 
@@ -208,14 +208,15 @@ fn the_attempts_of_a_call_share_its_patience_with_new_connections() {
 
 #[test]
 fn only_a_call_that_began_just_after_the_loss_of_the_leader_waits_longer() {
-    let last_pause = |plan, began_after| {
+    let last_pause = |plan, was_leader, began_after| {
         let mut router = Router::new(plan);
-        router.extend(HOLD + Duration::from_secs(began_after), HOLD);
+        router.extend(Loss { ago: HOLD + Duration::from_secs(began_after), was_leader }, HOLD);
 
         let mut waits = |second| router.next(following(Leader::Unknown), Duration::from_secs(second), || 0.0);
-        (0..20).take_while(|second| matches!(waits(*second), Step::Wait(_))).last()
+        (0..40).take_while(|second| matches!(waits(*second), Step::Wait(_))).last()
     };
 
-    assert_eq!([1, 7, 9].map(|second| last_pause(WRITE, second)), [Some(14), Some(8), Some(6)]);
-    assert_eq!(last_pause(Plan { patience: Patience::Forwarded, ..WRITE }, 1), Some(6));
+    assert_eq!([1, 10, 11].map(|second| last_pause(WRITE, false, second)), [Some(26), Some(17), Some(6)]);
+    assert_eq!([1, 7, 9].map(|second| last_pause(WRITE, true, second)), [Some(14), Some(8), Some(6)]);
+    assert_eq!(last_pause(Plan { patience: Patience::Forwarded, ..WRITE }, false, 1), Some(6));
 }
