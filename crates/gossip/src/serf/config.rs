@@ -49,6 +49,8 @@ pub struct Config {
     /// Estimate round-trip times.
     pub coordinates: bool,
     pub rejoin_after_leave: bool,
+    /// Try the members from before a restart only after a call of `Serf::rejoin`.
+    pub defers_rejoin: bool,
 }
 
 impl Config {
@@ -81,6 +83,7 @@ impl Config {
             resolve_name_conflicts: true,
             coordinates: true,
             rejoin_after_leave: false,
+            defers_rejoin: false,
         }
     }
 

@@ -137,9 +137,20 @@ impl Serf {
         previous.shuffle(&mut pool.rng);
         let (joins, waiting, pending_force_leaves) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         let mut serf = Serf { pool, list, previous, joins, waiting, pending_force_leaves, leaving: None };
-        serf.try_previous(now, &mut list_out);
+        if !serf.pool.config.defers_rejoin {
+            serf.try_previous(now, &mut list_out);
+        }
         serf.settle(now, list_out, out);
         Ok(serf)
+    }
+
+    /// Tries the members from before a restart, if [`Config::defers_rejoin`] has held that back.
+    pub fn rejoin(&mut self, now: Now, out: &mut Vec<Output>) {
+        let mut list_out = Vec::new();
+        if self.pool.standing == SerfState::Alive && !self.is_rejoining() {
+            self.try_previous(now, &mut list_out);
+        }
+        self.settle(now, list_out, out);
     }
 
     pub fn handle(&mut self, now: Now, input: Input, out: &mut Vec<Output>) {

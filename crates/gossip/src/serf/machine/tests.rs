@@ -504,6 +504,21 @@ fn a_restart_finds_the_pool_by_its_snapshot() {
 }
 
 #[test]
+fn a_deferred_rejoin_waits_for_its_call() {
+    let mut network = Network::with(&["a", "b"]);
+    network.run(S);
+    let known = replay(network.members["b"].snapshot.as_bytes(), false);
+
+    // No member knows "c", so none can make the first contact.
+    network.start(Config { defers_rejoin: true, ..Config::serf("c") }, Box::new(Open), Some(known));
+    network.run(20 * S);
+    assert_eq!(network.members["c"].serf.members().count(), 1);
+
+    network.call("c", Serf::rejoin);
+    network.until(S, |network| network.members["c"].serf.members().count() == 3);
+}
+
+#[test]
 fn left_member_does_not_rejoin_automatically() {
     let mut network = Network::with(&["a", "b"]);
     network.call("b", |serf, now, out| serf.leave(now, out)).unwrap();
