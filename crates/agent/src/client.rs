@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::Agent;
-use crate::allegiance::Followed;
+use crate::allegiance::{Followed, Saved};
 use crate::server_versions::advertised;
 
 /// The member list is read this often, even without a change notification.
@@ -50,7 +50,8 @@ impl Agent {
             self.await_second_server().await;
         }
 
-        let followed = watch::Sender::new(Followed { allegiance: self.saved_allegiance(), members_before: 0 });
+        let saved = Saved { allegiance: self.saved_allegiance(), servers: Vec::new() };
+        let followed = watch::Sender::new(Followed { saved, members_before: 0 });
         let saving = self.keep_allegiance_saved(followed.subscribe());
         let announcing = self.keep_cluster_announced(followed.subscribe());
 
@@ -130,7 +131,7 @@ impl Agent {
         let mut up = BTreeSet::new();
         loop {
             let members = self.lan_view().unwrap_or_default();
-            let before = followed.borrow().allegiance;
+            let before = followed.borrow().saved.allegiance;
             home.take_if(|(side, used_at)| used_at.elapsed() > HOME_PATIENCE || !side.is_announced_by(&members));
 
             let choice = match home {
@@ -143,9 +144,8 @@ impl Agent {
                 home = (choice.sides > 1).then(|| (choice.allegiance, Instant::now()));
             }
 
-            if choice.allegiance != before {
-                followed.send_replace(Followed { allegiance: choice.allegiance, members_before });
-            }
+            let addresses = choice.servers.iter().map(|server| server.address).collect();
+            followed.send_if_modified(|followed| followed.update(choice.allegiance, addresses, members_before));
             if choice.sides > 1 && (choice.sides != sides_before || choice.allegiance != before) {
                 log_sides(&choice);
             }
@@ -178,7 +178,7 @@ impl Agent {
                     let is_used = |member: &Member| consul::server(member).is_some_and(|it| used.contains(&it.address));
                     let rest: Vec<_> = members.iter().filter(|member| !is_used(member)).cloned().collect();
                     saved = choice.allegiance.choose(&rest).allegiance;
-                    followed.send_replace(Followed { allegiance: saved, members_before });
+                    followed.send_if_modified(|followed| followed.update(saved, Vec::new(), members_before));
                 }
             }
         }

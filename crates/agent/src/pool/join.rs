@@ -20,20 +20,7 @@ const MEMBER_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The retry interval varies randomly by up to this fraction.
 const JITTER: f64 = 0.2;
 
-/// How long `retry_join` waits for the members from before a restart.
-const REJOIN_MAX: Duration = Duration::from_millis(500);
-const REJOIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
-
 impl Pool {
-    /// An agent that has not left is still a member of its cluster. It asks there first, since `retry_join` may now
-    /// lead to another one.
-    pub(super) async fn wait_for_rejoin(&self) {
-        let deadline = Instant::now() + REJOIN_MAX;
-        while Instant::now() < deadline && self.is_rejoining().await {
-            tokio::time::sleep(REJOIN_POLL_INTERVAL).await;
-        }
-    }
-
     /// Returns the number of members reached; fails if none was reached.
     pub(super) async fn join(&self, addresses: &[String]) -> Result<usize, String> {
         self.join_any(addresses, Vec::new()).await
@@ -41,7 +28,7 @@ impl Pool {
 
     /// The same for the addresses of the configuration, which may name cloud providers. Those of the API may not: a
     /// provider's arguments decide which files are read and where this machine's credentials are sent.
-    async fn join_configured(&self, addresses: &[String]) -> Result<usize, String> {
+    pub(super) async fn join_configured(&self, addresses: &[String]) -> Result<usize, String> {
         let mut errors = Vec::new();
         let addresses = discovered(addresses, &mut errors).await;
         self.join_any(&addresses, errors).await

@@ -137,6 +137,7 @@ impl Pool {
         tags: gossip::serf::member::Tags,
         told: mpsc::Sender<PoolEvent>,
         lan: Option<&Pool>,
+        defers_rejoin: bool,
     ) -> Result<Pool, String> {
         let sockets = bind(settings.bind).await.map_err(|error| {
             let (pool, address) = (name_of(settings.kind), settings.bind);
@@ -168,6 +169,7 @@ impl Pool {
             config: Config {
                 reconnect_timeout: settings.reconnect_timeout.unwrap_or(usual.reconnect_timeout),
                 rejoin_after_leave: settings.rejoin_after_leave,
+                defers_rejoin,
                 coordinates: settings.coordinates,
                 ..usual
             },
@@ -384,6 +386,17 @@ impl Pool {
             if tags == *serf.tags() { Ok(()) } else { serf.set_tags(now, tags, out) }
         };
         self.shared.handle.run(change).await.map_err(|stopped| stopped.to_string())?
+    }
+
+    pub(super) async fn rejoin(&self) {
+        let _ = self.shared.handle.run(Serf::rejoin).await;
+    }
+
+    /// The view may not have the members of a join yet.
+    pub(super) async fn has_live_server(&self) -> bool {
+        let is_live_server = |member: &Member| member.status == MemberStatus::Alive && consul::server(member).is_some();
+        let look = move |serf: &mut Serf, _, _: &mut Vec<Output>| serf.members().any(is_live_server);
+        self.shared.handle.run(look).await.unwrap_or(false)
     }
 
     pub(super) async fn is_rejoining(&self) -> bool {

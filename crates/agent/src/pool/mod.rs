@@ -11,6 +11,7 @@ mod join;
 mod keys;
 mod member;
 mod record;
+mod rejoin;
 mod tags;
 
 use std::collections::BTreeMap;
@@ -35,6 +36,7 @@ pub(crate) use self::member::DirectPacket;
 use self::member::Pool;
 use self::tags::{adjusted, identity_of, set_identity, set_side};
 use crate::Agent;
+use crate::allegiance::Saved;
 use crate::migration::appearance;
 
 /// Maximum number of queued member and user events.
@@ -201,17 +203,19 @@ impl Agent {
     pub async fn start_gossip(&self, settings: GossipSettings) -> Result<(), String> {
         let (told, events) = mpsc::channel(EVENTS_MAX);
         let migrating = self.cluster().server().and_then(|server| appearance(server.stage(), 0));
-        let saved = if settings.server.is_none() { self.load_allegiance().await } else { Allegiance::default() };
+        let Saved { allegiance: saved, servers: last_servers } =
+            if settings.server.is_none() { self.load_allegiance().await } else { Saved::default() };
+        let defers_rejoin = saved.cluster.is_some() && !settings.lan.join.addresses.is_empty();
         // The first gossip has the identity: client agents may know this server from another side.
         let identity = self.server_identity().unwrap_or(Identity { cluster: saved.cluster, ..Identity::default() });
         let tags = member::tags(&settings, PoolKind::Lan);
-        let lan =
-            Pool::enter(&settings, &settings.lan, adjusted(&tags, migrating, identity), told.clone(), None).await?;
+        let first_tags = adjusted(&tags, migrating, identity);
+        let lan = Pool::enter(&settings, &settings.lan, first_tags, told.clone(), None, defers_rejoin).await?;
         let wan = match &settings.wan {
             Some(wan) => {
                 let mut tags = member::tags(&settings, PoolKind::Wan);
                 set_side(&mut tags, identity);
-                Some(Pool::enter(&settings, wan, tags, told, Some(&lan)).await?)
+                Some(Pool::enter(&settings, wan, tags, told, Some(&lan), false).await?)
             }
             None => None,
         };
@@ -235,22 +239,20 @@ impl Agent {
             tokio::spawn(self.clone().watch_remote_sides());
         }
         tokio::spawn(self.clone().join_through_gateways(settings.primary_gateways));
-        for (pool, settings) in [(Some(&pools.lan), Some(&settings.lan)), (pools.wan.as_ref(), settings.wan.as_ref())] {
-            if let (Some(pool), Some(settings)) = (pool, settings)
-                && !settings.join.addresses.is_empty()
-            {
-                let (joining, agent) = (pool.clone().keep_joining(settings.join.clone(), self.clone()), self.clone());
-                let is_wan = settings.kind == PoolKind::Wan;
-                let pool = pool.clone();
-                tokio::spawn(async move {
-                    if is_wan {
-                        agent.may_join_wan().await;
-                    } else if saved.cluster.is_some() {
-                        pool.wait_for_rejoin().await;
-                    }
-                    joining.await;
-                });
-            }
+
+        if defers_rejoin {
+            tokio::spawn(pools.lan.clone().return_or_move(last_servers, settings.lan.join, self.clone()));
+        } else if !settings.lan.join.addresses.is_empty() {
+            tokio::spawn(pools.lan.clone().keep_joining(settings.lan.join, self.clone()));
+        }
+
+        let wan_join = settings.wan.map(|wan| wan.join).filter(|join| !join.addresses.is_empty());
+        if let Some((wan, join)) = pools.wan.clone().zip(wan_join) {
+            let agent = self.clone();
+            tokio::spawn(async move {
+                agent.may_join_wan().await;
+                wan.keep_joining(join, agent).await;
+            });
         }
         Ok(())
     }

@@ -121,6 +121,47 @@ fn running_and_restarted_agents_follow_rebuilt_servers() {
     }
 }
 
+/// Kills an agent. Neither it nor the other agent of its pool will notice that the server stops.
+fn killed_beside_an_unaware_agent(old: &[Member; 1]) -> (Home, Member) {
+    let unaware = client("unaware", r#"gossip_lan { probe_interval = "1h" gossip_interval = "1h" }"#, old);
+    tag(&old[0].1, "unaware", "role");
+
+    let mover = client("mover", r#"gossip_lan { probe_interval = "1h" }"#, old);
+    wait_until_saved(&mover.0, &tag(&mover.1, "old", CLUSTER));
+
+    let snapshot = mover.0.data_dir().join("serf/local.snapshot");
+    wait_until("it has saved the other agent", || fs::read_to_string(&snapshot).is_ok_and(|it| it.contains("unaware")));
+    (crashed(mover), unaware)
+}
+
+#[test]
+fn a_restarted_agent_follows_new_servers_before_gossip_gives_up_the_old_ones() {
+    let old = founded("old");
+    let [(_new_home, new)] = founded("new");
+    let (home, (unaware_home, unaware)) = killed_beside_an_unaware_agent(&old);
+    drop(old);
+
+    let home = home.flag(format!("-retry-join={}", lan(&new)));
+    let mover = home.start_alone();
+    wait_until("it reads from the new server", || reads(&mover, "new"));
+
+    // The agent that it has left behind does not take its word for it.
+    unaware_home.logged("refusing to merge two clusters");
+    assert!(alive(&unaware).contains_key("old") && !alive(&unaware).contains_key("new"));
+    assert!(!alive(&new).contains_key("unaware"));
+}
+
+#[test]
+fn a_restarted_agent_returns_to_its_pool_if_retry_join_finds_no_server_either() {
+    let old = founded("old");
+    let (home, _unaware) = killed_beside_an_unaware_agent(&old);
+    drop(old);
+
+    let home = home.flag("-retry-join=127.0.0.1:1");
+    let _mover = home.start_alone();
+    home.logged("Re-joined to previously known node: unaware");
+}
+
 #[test]
 fn an_agent_does_not_follow_a_former_server_into_another_cluster() {
     let mut own = Fixture::servers(3).start_for_faults();
