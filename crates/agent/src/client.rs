@@ -144,6 +144,9 @@ impl Agent {
                 home = (choice.sides > 1).then(|| (choice.allegiance, Instant::now()));
             }
 
+            if before.cluster.is_some() && choice.allegiance.cluster != before.cluster {
+                tracing::warn!(target: "agent", "this agent now uses the servers of another cluster, or of a rebuilt one");
+            }
             let addresses = choice.servers.iter().map(|server| server.address).collect();
             followed.send_if_modified(|followed| followed.update(choice.allegiance, addresses, members_before));
             if choice.sides > 1 && (choice.sides != sides_before || choice.allegiance != before) {

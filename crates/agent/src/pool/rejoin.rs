@@ -19,8 +19,10 @@ use crate::Agent;
 /// How long `retry_join` waits for the members from before a restart.
 const REJOIN_MAX: Duration = Duration::from_millis(500);
 const REJOIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// The rest of the head start of `outage::peers` is for `retry_join`.
-const CONNECT_MAX: Duration = Duration::from_millis(250);
+/// Silent servers have this long to take a connection. That covers a slow link, and one lost packet.
+const CONNECT_MAX: Duration = Duration::from_secs(2);
+/// A server that takes connections has this long to answer a join. It may be frozen.
+const RETURN_MAX: Duration = Duration::from_secs(5);
 /// How long the members from before a restart wait for `retry_join`, if the last servers take no connection.
 const MOVE_MAX: Duration = Duration::from_secs(2);
 
@@ -35,27 +37,42 @@ impl Pool {
     /// An agent that has not left is still a member of its cluster, so it asks there first. But if its servers have just
     /// been replaced, the other agents still list them as alive, and the new ones would refuse that pool.
     pub(super) async fn return_or_move(self, last_servers: Vec<SocketAddr>, settings: JoinSettings, agent: Agent) {
-        let may_move = !last_servers.is_empty() && !self.missing().is_empty() && !any_listens(&last_servers).await;
-        if may_move {
-            // `keep_joining` repeats this, and logs the result.
-            let _ = timeout(MOVE_MAX, self.join_configured(&settings.addresses)).await;
-        }
-
-        if may_move && self.has_live_server().await {
+        if last_servers.is_empty() || self.missing().is_empty() {
+            self.await_rejoin().await;
+        } else if let Some(server) = first_to_listen(&last_servers).await {
+            self.return_to(server).await;
+        } else if self.finds_server(&settings).await {
             let fetching = self.stop_token().run_until_cancelled(self.fetch_left_behind(&last_servers));
             tokio::join!(self.clone().keep_joining(settings, agent), fetching);
+            return;
         } else {
-            self.rejoin().await;
-            self.wait_for_rejoin().await;
-            self.keep_joining(settings, agent).await;
+            self.await_rejoin().await;
         }
+
+        self.keep_joining(settings, agent).await;
     }
 
-    async fn wait_for_rejoin(&self) {
+    async fn await_rejoin(&self) {
+        self.rejoin().await;
+
         let deadline = Instant::now() + REJOIN_MAX;
         while Instant::now() < deadline && self.is_rejoining().await {
             sleep(REJOIN_POLL_INTERVAL).await;
         }
+    }
+
+    /// Any member will do, which spares the servers. But the first one that is tried may be silent.
+    async fn return_to(&self, server: SocketAddr) {
+        self.await_rejoin().await;
+        if !self.has_live_server().await {
+            let _ = timeout(RETURN_MAX, self.join(&[server.to_string()])).await;
+        }
+    }
+
+    /// `keep_joining` repeats this join, and logs its result.
+    async fn finds_server(&self, settings: &JoinSettings) -> bool {
+        let _ = timeout(MOVE_MAX, self.join_configured(&settings.addresses)).await;
+        self.has_live_server().await
     }
 
     /// The agents that were not restarted know no new server. They refuse this join as long as one of theirs is alive.
@@ -74,8 +91,11 @@ impl Pool {
     }
 }
 
-async fn any_listens(servers: &[SocketAddr]) -> bool {
-    let listens = async |server: SocketAddr| net::dial::tcp(&server.to_string(), Some(CONNECT_MAX)).await.is_ok();
-    let probes: FuturesUnordered<_> = servers.iter().copied().map(listens).collect();
-    probes.any(std::future::ready).await
+async fn first_to_listen(servers: &[SocketAddr]) -> Option<SocketAddr> {
+    let probe = async |server: SocketAddr| {
+        net::dial::tcp(&server.to_string(), Some(CONNECT_MAX)).await.is_ok().then_some(server)
+    };
+
+    let probes: FuturesUnordered<_> = servers.iter().copied().map(probe).collect();
+    probes.filter_map(std::future::ready).next().await
 }

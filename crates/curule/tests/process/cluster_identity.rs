@@ -144,11 +144,30 @@ fn a_restarted_agent_follows_new_servers_before_gossip_gives_up_the_old_ones() {
     let home = home.flag(format!("-retry-join={}", lan(&new)));
     let mover = home.start_alone();
     wait_until("it reads from the new server", || reads(&mover, "new"));
+    home.logged("now uses the servers of another cluster");
 
     // The agent that it has left behind does not take its word for it.
     unaware_home.logged("refusing to merge two clusters");
     assert!(alive(&unaware).contains_key("old") && !alive(&unaware).contains_key("new"));
     assert!(!alive(&new).contains_key("unaware"));
+}
+
+#[test]
+fn a_restarted_agent_waits_for_its_slow_server() {
+    let [(_own_home, own)] = founded("own");
+    let [(_other_home, other)] = founded("other");
+    let agent = client("c1", "", &[]);
+    join(&agent.1, &own);
+    wait_until_saved(&agent.0, &tag(&own, "own", CLUSTER));
+
+    let home = crashed(agent).flag(format!("-retry-join={}", lan(&other)));
+    own.signal(Signal::SIGSTOP);
+    let agent = home.start_alone();
+    std::thread::sleep(Duration::from_secs(1));
+    own.signal(Signal::SIGCONT);
+
+    home.logged("refusing to merge two clusters");
+    wait_until("it reads from its own cluster", || reads(&agent, "own"));
 }
 
 #[test]
