@@ -8,12 +8,14 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use tokio::time::sleep;
 
 use crate::LocalServer;
 
 /// A link may have just become slow. Compat: with the wait for the doubt, this is the 2.5 s that a leader of Consul waits.
 const PATIENCE: Duration = Duration::from_secs(2);
 const PROBE_MIN: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl LocalServer {
     /// Whether this server leads, but hears no majority and cannot connect to one. It waits only in such a silence.
@@ -28,9 +30,19 @@ impl LocalServer {
             addresses.map(|other| self.parts.pings.reaches_follower(self.client(), other, timeout)).collect();
 
         let needed = voters.len() / 2;
-        let reached = probes.filter(|is_open| ready(*is_open)).take(needed).count().await;
+        let is_silent = tokio::select! {
+            reached = probes.filter(|is_open| ready(*is_open)).take(needed).count() => reached < needed,
+            () = self.until_undoubted() => false,
+        };
 
-        // Answers may have arrived meanwhile, or the server may have stepped down.
-        !self.is_leader() || reached < needed && self.doubted_for().is_some()
+        // The server may have stepped down meanwhile.
+        !self.is_leader() || is_silent && self.doubted_for().is_some()
+    }
+
+    /// On a link that has become slow, the answers to earlier heartbeats arrive before that to a probe.
+    async fn until_undoubted(&self) {
+        while self.doubted_for().is_some() {
+            sleep(POLL_INTERVAL).await;
+        }
     }
 }
