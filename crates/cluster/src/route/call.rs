@@ -129,7 +129,8 @@ impl Route {
                     continue;
                 }
                 (Step::Fail(error), _) => {
-                    if error == Error::NoLeader && Box::pin(path.may_hold_longer(&mut router, began)).await {
+                    let is_leaderless = error == Error::NoLeader;
+                    if is_leaderless && Box::pin(path.may_hold_longer(&self.client, &mut router, began)).await {
                         continue;
                     }
                     if matches!(path, Path::Client(_)) {

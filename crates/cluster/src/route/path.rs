@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use acl::Authorizer;
+use futures_util::StreamExt as _;
 use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -15,6 +17,9 @@ use super::router::{Loss, Router, View};
 use super::servers::{Datacenter, Vetting};
 use crate::rpc::RpcClient;
 use crate::{Error, LocalServer, Route, Servers};
+
+/// A server has just answered the call, so it does not need long.
+const LOSS_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(super) enum Path<'a> {
     Server(&'a LocalServer),
@@ -66,17 +71,27 @@ impl Path<'_> {
     }
 
     /// Whether a call that has found no leader waits longer. If a server's port is closed, that has no use.
-    pub(super) async fn may_hold_longer(&self, router: &mut Router, began: Instant) -> bool {
-        let Path::Server(server) = self else { return false };
-        let servers = server.expected().servers;
-        let can_elect = servers.len() > 1 && matches!(server.view(), View::Server { has_left: false, .. });
-        let loss = Loss { ago: server.last_contact(), was_leader: server.led_last() };
-        if !can_elect || !router.extend(loss, began.elapsed()) {
+    pub(super) async fn may_hold_longer(&self, client: &RpcClient, router: &mut Router, began: Instant) -> bool {
+        let (servers, pings, client) = match self {
+            Path::Server(server) if matches!(server.view(), View::Server { has_left: false, .. }) => {
+                (Vec::from_iter(server.expected().servers), &server.parts.pings, server.client())
+            }
+            Path::Client(servers) => (servers.addresses(|_| true), servers.pings(), client),
+            Path::Server(_) | Path::Datacenter(_) => return false,
+        };
+        if servers.len() < 2 || !router.may_extend() {
             return false;
         }
 
-        let pings = &server.parts.pings;
-        let probes = servers.into_iter().map(|other| pings.refuses_connections(server.client(), other));
+        let loss = match self {
+            Path::Server(server) => Some(Loss { ago: server.last_contact(), was_leader: server.led_last() }),
+            _ => loss_at_any(client, &servers).await,
+        };
+        if !loss.is_some_and(|loss| router.extend(loss, began.elapsed())) {
+            return false;
+        }
+
+        let probes = servers.into_iter().map(|other| pings.refuses_connections(client, other));
         !join_all(probes).await.contains(&true)
     }
 
@@ -96,6 +111,14 @@ impl Path<'_> {
             () = sleep(pause) => {}
         }
     }
+}
+
+/// When the first server that answers has lost its leader.
+async fn loss_at_any(client: &RpcClient, servers: &[SocketAddr]) -> Option<Loss> {
+    let asked: FuturesUnordered<_> =
+        servers.iter().map(|server| client.last_contact_of(*server, LOSS_TIMEOUT)).collect();
+    let ago = asked.filter_map(std::future::ready).next().await?;
+    Some(Loss { ago, was_leader: false })
 }
 
 /// Returns when a condition is true. It is checked again after each of the `changes`.

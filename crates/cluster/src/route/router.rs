@@ -212,17 +212,22 @@ impl Router {
         self.plan
     }
 
-    /// Lets a call at a server wait longer if it began just after the last contact with a leader. Returns whether it may
+    /// Whether [`Router::extend`] can have an effect.
+    pub(crate) fn may_extend(&self) -> bool {
+        self.plan.patience == Patience::Full && self.plan.blocks.is_zero() && !self.is_extended
+    }
+
+    /// Lets a call wait longer if it began just after the last contact with a leader. Returns whether it may
     /// go on. Compat: a follower of Consul notices that loss after about 10 s. What it forwards meanwhile waits for the
     /// keep-alive of its session, which takes 10 to 40 s.
     pub(crate) fn extend(&mut self, loss: Loss, now: Duration) -> bool {
-        let Plan { hold, blocks, patience, .. } = self.plan;
+        let hold = self.plan.hold;
         let began_after = loss.ago.saturating_sub(now);
         let is_unnoticed = !loss.was_leader && began_after < hold.saturating_mul(3) / 2;
         let after_loss = if is_unnoticed { hold.saturating_mul(4) } else { hold.saturating_mul(9) / 4 };
         let deadline = after_loss.saturating_sub(began_after);
 
-        let extends = patience == Patience::Full && blocks.is_zero() && deadline > self.deadline && !self.is_extended;
+        let extends = self.may_extend() && deadline > self.deadline;
         if extends {
             self.deadline = deadline;
             self.is_extended = true;

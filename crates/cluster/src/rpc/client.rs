@@ -76,6 +76,18 @@ impl RpcClient {
         msgpack::from_slice(&self.probe(server, &super::LEADER, timeout).await?).ok()
     }
 
+    /// How long ago the server last heard from a leader. `None` if it does not answer in time, or never did.
+    pub(crate) async fn last_contact_of(&self, server: SocketAddr, timeout: Duration) -> Option<Duration> {
+        #[derive(serde::Deserialize)]
+        #[serde(rename_all = "PascalCase")]
+        struct RaftStats {
+            last_contact: String,
+        }
+
+        let stats: RaftStats = msgpack::from_slice(&self.probe(server, &super::RAFT_STATS, timeout).await?).ok()?;
+        wire::duration::GoDuration::parse(&stats.last_contact).ok().map(wire::duration::GoDuration::to_std)
+    }
+
     /// Fails if this command would be refused because of the server's version.
     pub(crate) fn require_support_for(&self, server: SocketAddr, command: &Command) -> Result<(), Error> {
         let args = commands::pack(command).map_err(Error::other)?;

@@ -7,7 +7,7 @@ use conformance::{Agent, Answer, free_port, json};
 use nix::sys::signal::Signal;
 
 use crate::cluster_acl::{ACL, ROOT, token};
-use crate::fixture::{FAST, Fixture, RECOVERY, client, client_home, server_home, settle};
+use crate::fixture::{FAST, Fixture, RECOVERY, client, client_home, leading, server_home, settle};
 use crate::harness::{Home, Process, WAIT_TIMEOUT, wait_until};
 use crate::netns::in_own_network;
 
@@ -204,6 +204,28 @@ fn running_requests_outlast_a_pause_of_all_servers() {
         running.map(|request| request.join().expect("it was answered"))
     });
     assert_eq!(codes, [200; 4]);
+}
+
+#[test]
+fn a_request_at_a_client_agent_outlasts_a_short_silence_of_the_majority() {
+    let config = r#"performance { rpc_hold_timeout = "6s" raft_multiplier = 1 } gossip_lan { probe_interval = "1h" }"#;
+    let servers = Fixture::servers(3).config(config).start_for_faults();
+    let (_home, client) = &client("c1", config, &servers);
+    settle(servers.iter().map(|(_, server)| server).chain([client]));
+
+    let survivor = &servers[(leading(&servers) + 1) % 3].1;
+    let majority = || servers.iter().map(|(_, server)| server).filter(|server| server.http != survivor.http);
+    majority().for_each(freeze);
+    wait_until("the survivor has no leader", || survivor.get("/v1/status/leader").json() == "");
+
+    std::thread::scope(|scope| {
+        let read = scope.spawn(|| client.get("/v1/catalog/nodes?consistent").patience(3 * WAIT_TIMEOUT).send());
+        std::thread::sleep(Duration::from_secs(11));
+        majority().for_each(|server| server.signal(Signal::SIGCONT));
+
+        let answer = read.join().expect("it was answered");
+        assert_eq!(answer.code, 200, "{}", answer.text());
+    });
 }
 
 #[test]
