@@ -154,7 +154,7 @@ impl Answers {
         while let Some(timer) = self.timers.pop_due(self.now.time) {
             match timer {
                 Timer::Reader(id) => self.woken.push_back((id, Event::Again)),
-                Timer::SlowRead(_) => self.doubt(),
+                Timer::SlowRead(id) => self.note_slow_read(id),
                 Timer::Lane(lane) => self.drive_lane(lane),
                 Timer::Refresh(key) => self.refresh_cached(key),
                 Timer::Unread(key) => self.expire_cached(key),

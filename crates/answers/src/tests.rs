@@ -28,6 +28,7 @@ struct Rig {
     index: u8,
     size: usize,
     saved_bytes: usize,
+    probes: usize,
 }
 
 fn read(name: impl ToString, token: u8) -> Read {
@@ -78,6 +79,7 @@ impl Rig {
             index: 5,
             size,
             saved_bytes: 0,
+            probes: 0,
         }
     }
 
@@ -96,6 +98,7 @@ impl Rig {
                 Effect::AskExpiry(serial, own) => {
                     self.handle(Input::Expiry { token: own.token, serial, expires: Some(1) })
                 }
+                Effect::Probe => self.probes += 1,
                 Effect::Save => {
                     self.saved_bytes += self.size;
                     self.handle(Input::Saved(Some(self.size)));
@@ -275,6 +278,23 @@ fn only_the_first_lookup_waits_for_servers_without_a_leader() {
         rig.ended.iter().flatten().count()
     });
     assert_eq!(ended, [0, 2, 3]);
+}
+
+#[test]
+fn the_servers_are_probed_for_as_long_as_a_lookup_waits() {
+    let mut rig = Rig::new(1 << 20, 10);
+    rig.ask(read("web", 0));
+    rig.begin(read("web", 0));
+
+    let probes_after_a_second = |rig: &mut Rig| {
+        rig.pass(1000);
+        rig.handle(Input::Probed { heard: Heard::Leader, outrun: None });
+        rig.probes
+    };
+    assert_eq!([(); 3].map(|()| probes_after_a_second(&mut rig)), [1, 2, 3]);
+
+    rig.reply(|_| true, None);
+    assert_eq!(probes_after_a_second(&mut rig), 3);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use super::{Outage, Sightings};
 use crate::file::Urgency;
 use crate::reader::{Event, PATIENCE};
 use crate::timers::Timer;
-use crate::{Answers, Effect, Note};
+use crate::{Answers, Effect, Note, ReadId};
 
 /// A starting agent has this long to find a server before it uses its saved answers.
 const JOIN_WAIT: Duration = Duration::from_millis(1200);
@@ -121,6 +121,12 @@ impl Answers {
         if self.is_down() {
             self.hear(Heard::Leader);
         }
+    }
+
+    /// A server may still name a leader that has just died, so one probe is not enough.
+    pub(crate) fn note_slow_read(&mut self, id: ReadId) {
+        self.doubt();
+        self.timers.set(Timer::SlowRead(id), self.now.time + PROBE_INTERVAL);
     }
 
     pub(crate) fn doubt(&mut self) {
