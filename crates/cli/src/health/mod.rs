@@ -41,6 +41,16 @@ const KNOWN_LEADER: &str = "x-consul-knownleader";
 /// The agent may need a server to resolve the token.
 const OWN_WAIT: Duration = Duration::from_secs(2);
 
+const NO_INSTANCE: [&str; 3] = [
+    "No instance of this service is registered, or the token may not see any.",
+    "If its agent has stopped, `curule members` lists that host as left.",
+    "If the servers have refused a registration, the log of that host's agent says so.",
+];
+const ONLY_OWN: [&str; 2] = [
+    "But the catalog has no instance of this service, or the token may not see its node.",
+    "The servers have probably refused the registration. This agent's log says why.",
+];
+
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct Explained {
@@ -125,9 +135,9 @@ fn explain(invocation: &mut Invocation<'_>) -> Exit {
             wire::json::to_string(&shown.collect::<Vec<_>>()).map_err(|error| format!("{ERROR_PREFIX}: {error}"))?;
         invocation.io.say(indented(&compact, "    "));
     } else if rows.is_empty() {
-        invocation.io.complain("No instance of this service is registered, or the token may not see any.");
-        invocation.io.complain("If its agent has stopped, `curule members` lists that host as left.");
-        invocation.io.complain("If the servers have refused a registration, the log of that host's agent says so.");
+        let own = if has_leader { own_instances(invocation, service) } else { Vec::new() };
+        let advice: &[&str] = if own.is_empty() { &NO_INSTANCE } else { &ONLY_OWN };
+        own.iter().map(String::as_str).chain(advice.iter().copied()).for_each(|line| invocation.io.complain(line));
     } else {
         invocation.io.say(table(&rows));
         let lines = rows.iter().flat_map(|row| outputs(&row.service.id, row.checks.iter().flatten()));
@@ -255,5 +265,17 @@ mod tests {
         );
         assert_eq!(agent.run(&["catalog", "explain", "-format=x", "web"]).err, "Unknown format: x\n");
         assert_eq!(agent.run(&["catalog", "explain"]).code, 1);
+    }
+
+    #[test]
+    fn an_instance_that_only_this_agent_has_is_named() {
+        let agent = FakeAgent::new(|asked| match asked.path.as_str() {
+            "/v1/agent/services" => Reply::ok(r#"{"db-1":{"ID":"db-1","Service":"db"}}"#),
+            _ => Reply::ok("[]"),
+        });
+
+        let said = agent.run(&["catalog", "explain", "db"]);
+        assert_eq!(said.code, 2);
+        assert!(said.err.starts_with("At this agent, db-1 is registered.\nBut the catalog has no"), "{}", said.err);
     }
 }
