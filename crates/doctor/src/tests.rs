@@ -108,6 +108,12 @@ fn a_removed_server_is_still_missed() {
 }
 
 #[test]
+fn a_server_that_waits_for_its_vote_is_named() {
+    let report = check("too_few_servers", |facts| server(facts, 1).peers[2].is_voter = false);
+    assert!(report.findings[0].cause.ends_with("vote once they are stable: s3"), "{}", report.findings[0].cause);
+}
+
+#[test]
 fn the_last_voter_of_a_managed_cluster_misses_the_others() {
     let report = check("too_few_servers", |facts| {
         facts.servers.truncate(1);

@@ -106,6 +106,15 @@ fn check_size(facts: &Facts, voters: usize, report: &mut Report) {
     if !left.is_empty() {
         cause = format!("{cause}; these servers have left or were removed: {}", left.join(", "));
     }
+
+    let is_waiting = |server: &Server| {
+        let has_no_vote = |peer: &Peer| peer.id.eq_ignore_ascii_case(&server.id) && !peer.is_voter;
+        is_up(server) && !server.is_read_replica && facts.peers().unwrap_or_default().iter().any(has_no_vote)
+    };
+    let waiting = names(facts, is_waiting);
+    if !waiting.is_empty() {
+        cause = format!("{cause}; these servers run, and vote once they are stable: {}", waiting.join(", "));
+    }
     report.add(&TOO_FEW_SERVERS, "", cause);
 }
 
