@@ -142,10 +142,13 @@ impl Pool {
         let sockets = bind(settings.bind).await.map_err(|error| {
             let (pool, address) = (name_of(settings.kind), settings.bind);
             let reason = go::reason(&error);
+            let part = match all.server {
+                Some(_) => format!("server: Failed to start {pool} Serf"),
+                None => "client: Failed to start lan serf".to_owned(),
+            };
             format!(
-                "Failed to start Consul server: Failed to start {pool} Serf: Failed to create memberlist: Could not set \
-                 up network transport: failed to obtain an address: Failed to start TCP listener on {:?} port {}: listen \
-                 tcp {address}: bind: {reason}",
+                "Failed to start Consul {part}: Failed to create memberlist: Could not set up network transport: failed \
+                 to obtain an address: Failed to start TCP listener on {:?} port {}: listen tcp {address}: bind: {reason}",
                 address.ip().to_string(),
                 address.port()
             )

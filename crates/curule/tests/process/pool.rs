@@ -110,6 +110,9 @@ fn port_in_use_errors_match_consul() {
          {address}: bind: address already in use"
     );
     assert!(said.contains(&expected), "{said}");
+
+    let said = crate::fixture::client_home("c1", "", &[]).flag(format!("-serf-lan-port={port}")).refused();
+    assert!(said.contains("Failed to start Consul client: Failed to start lan serf: Failed to create"), "{said}");
 }
 
 /// A service on another node survives a restart of the server.
