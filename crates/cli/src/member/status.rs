@@ -136,5 +136,10 @@ pub(super) fn await_rotation(invocation: &mut Invocation<'_>) -> Exit {
             "Not reached, because they are off: {names}. They catch up at their start. Expel those that are gone."
         ));
     }
+    if status.members.iter().any(|member| member.server && !member.current && !member.running) {
+        invocation.io.say(
+            "A server is among them. A recovery undoes the expulsions that its survivors have missed: repeat those.",
+        );
+    }
     Ok(0)
 }

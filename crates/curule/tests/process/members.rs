@@ -566,6 +566,7 @@ fn after_a_lost_majority_a_client_agent_lists_the_peers_and_expel_waits_for_no_l
 
     let said = founder.order(&["cluster", "expel", "-wait=45s", "s2"]).unwrap();
     assert!(said.contains("gossip key is replaced") && said.contains("are off: s3"), "{said}");
+    assert!(said.contains("A recovery undoes the expulsions"), "{said}");
 }
 
 /// Two of three servers are off. The third is recovered, expels them, and is off too. Returns it, them and the token.
