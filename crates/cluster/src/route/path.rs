@@ -85,7 +85,7 @@ impl Path<'_> {
 
         let loss = match self {
             Path::Server(server) => Some(Loss { ago: server.last_contact(), was_leader: server.led_last() }),
-            _ => loss_at_any(client, &servers).await,
+            _ => loss_at_any(client, &servers, router.plan().hold / 2).await,
         };
         if !loss.is_some_and(|loss| router.extend(loss, began.elapsed())) {
             return false;
@@ -113,11 +113,11 @@ impl Path<'_> {
     }
 }
 
-/// When the first server that answers has lost its leader.
-async fn loss_at_any(client: &RpcClient, servers: &[SocketAddr]) -> Option<Loss> {
+/// The first answer of a server that has lacked a leader for `at_least`. One that has a leader may be in another cluster.
+async fn loss_at_any(client: &RpcClient, servers: &[SocketAddr], at_least: Duration) -> Option<Loss> {
     let asked: FuturesUnordered<_> =
         servers.iter().map(|server| client.last_contact_of(*server, LOSS_TIMEOUT)).collect();
-    let ago = asked.filter_map(std::future::ready).next().await?;
+    let ago = asked.filter_map(|ago| std::future::ready(ago.filter(|ago| *ago >= at_least))).next().await?;
     Some(Loss { ago, was_leader: false })
 }
 

@@ -586,8 +586,9 @@ fn a_wiped_server_gets_no_write_while_a_second_one_is_down() {
         let stray = wiped.start();
         client.signal(Signal::SIGCONT);
 
+        // The second server has just fallen silent, so a write may be held for 28 s.
         for _ in 0..2 {
-            client.put("/v1/kv/order", "1").status(500);
+            client.put("/v1/kv/order", "1").patience(2 * WAIT_TIMEOUT).status(500);
         }
         stray.get("/v1/kv/order").status(404);
     });
