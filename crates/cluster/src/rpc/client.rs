@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use server::{AnyAnswer, QueryResult, ReadMode, ReadOptions};
 use state::session::Session;
 use state::{Command, Outcome};
+use wire::duration::GoDuration;
 use wire::msgpack;
 use wire::rpc::Empty;
 
@@ -78,14 +79,9 @@ impl RpcClient {
 
     /// How long ago the server last heard from a leader. `None` if it does not answer in time, or never did.
     pub(crate) async fn last_contact_of(&self, server: SocketAddr, timeout: Duration) -> Option<Duration> {
-        #[derive(serde::Deserialize)]
-        #[serde(rename_all = "PascalCase")]
-        struct RaftStats {
-            last_contact: String,
-        }
-
-        let stats: RaftStats = msgpack::from_slice(&self.probe(server, &super::RAFT_STATS, timeout).await?).ok()?;
-        wire::duration::GoDuration::parse(&stats.last_contact).ok().map(wire::duration::GoDuration::to_std)
+        let stats = Fields::decode(&self.probe(server, &super::RAFT_STATS, timeout).await?).ok()?;
+        let last_contact: String = stats.get("LastContact").ok()?;
+        GoDuration::parse(&last_contact).ok().map(GoDuration::to_std)
     }
 
     /// Fails if this command would be refused because of the server's version.
