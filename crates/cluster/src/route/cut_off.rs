@@ -14,6 +14,8 @@ use crate::LocalServer;
 
 /// A link may have just become slow. Compat: with the wait for the doubt, this is the 2.5 s that a leader of Consul waits.
 const PATIENCE: Duration = Duration::from_secs(2);
+/// Probes of load balancers and of Kubernetes often give up after a second.
+const WAIT_MAX: Duration = Duration::from_millis(900);
 const PROBE_MIN: Duration = Duration::from_millis(100);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -33,6 +35,7 @@ impl LocalServer {
         let is_silent = tokio::select! {
             reached = probes.filter(|is_open| ready(*is_open)).take(needed).count() => reached < needed,
             () = self.until_undoubted() => false,
+            () = sleep(WAIT_MAX) => true,
         };
 
         // The server may have stepped down meanwhile.
