@@ -220,6 +220,8 @@ pub struct Members {
     pub servers: usize,
     /// The node IDs of the expelled servers.
     pub expelled_servers: Vec<String>,
+    /// The names of the servers that a recovery has left out.
+    pub left_out_servers: Vec<String>,
     /// The client agents outside of groups, and how many client agents of any kind run.
     pub lasting_clients: usize,
     pub running_clients: usize,

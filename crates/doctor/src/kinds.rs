@@ -85,6 +85,7 @@ pub const ALL: &[&Kind] = &[
     &AGENTS_NOT_SYNCED,
     &RENEWAL_FAILED,
     &EXPELLED,
+    &SERVER_LEFT_OUT,
     &RENEWAL_OVERDUE,
     &INVITATION_ENDING,
     &CLIENTS_OFF,
@@ -533,6 +534,16 @@ pub(crate) const EXPELLED: Kind = Kind {
     remedy: "Stop its agent. To use the host again, empty its data directory and join with a new invitation.",
     manual: "docs/cluster/members.md#expel-a-host",
     is_logged_elsewhere: true,
+};
+
+pub(crate) const SERVER_LEFT_OUT: Kind = Kind {
+    code: "server_left_out",
+    severity: Warning,
+    summary: "A recovery has left a server out",
+    remedy: "If it is gone, or was expelled before, expel it. To let it back in, run `cluster join` there, with an \
+             invitation from `cluster invite -server -node=NAME -replace`.",
+    manual: "docs/cluster/clusters.md#recover-from-a-lost-majority",
+    is_logged_elsewhere: false,
 };
 
 pub(crate) const RENEWAL_FAILED: Kind = Kind {

@@ -338,6 +338,15 @@ fn an_expelled_server_is_not_missed() {
 }
 
 #[test]
+fn a_server_that_a_recovery_has_left_out_gets_one_finding() {
+    check("server_left_out@s4", |facts| {
+        let contact = Contact::Failed("connection refused".into());
+        facts.servers.push(Server { name: "s4".into(), id: "lost".into(), contact, ..facts.servers[0].clone() });
+        leader(facts).members.left_out_servers.push("s4".into());
+    });
+}
+
+#[test]
 fn one_short_pause_does_not_count_as_late_checks() {
     for (all, late, without_files, expected) in
         [(9, 9, 0, ""), (1000, 100, 0, ""), (1000, 250, 0, "checks_late@c1"), (1000, 1, 1, "checks_late@c1")]

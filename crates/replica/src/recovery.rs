@@ -3,12 +3,16 @@
 //! The servers that were left out may return, and may even elect a leader among themselves. The recovered cluster has
 //! another id, so they can neither lead it nor vote in it.
 //!
+//! In a managed cluster, the survivors may have missed the expulsion of such a server. So it returns only with a new
+//! invitation. This is not in the log, so a corrected file takes it back.
+//!
 //! Not here: reading the file (`server::recovery`), and what happens when the two histories meet (`history`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use state::Level;
+use state::member::Member;
+use state::{Level, State};
 
 use crate::history::Memory;
 use crate::leadership::mix;
@@ -29,6 +33,9 @@ pub struct Recovery {
     /// The last histories without a gap, once `former` has no room for all.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     recent: Vec<Former>,
+    /// Only in a managed cluster: the node IDs of the servers that the file lacked, with the invitations they had used.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) left_out: Option<BTreeMap<String, String>>,
 }
 
 impl Recovery {
@@ -80,6 +87,41 @@ impl Configuration {
             next.cluster = self.memory.unused_id(computed);
         }
         Configuration { recovery: Some(Recovery { index, ..recovery }), ..next }
+    }
+
+    /// Records which servers of a managed cluster the recovery has left out.
+    pub fn note_left_out(&mut self, state: &State) {
+        let absent = state.members().filter(|member| member.is_server && self.peer(&member.node_id).is_none());
+        let left_out = absent.map(|member| (member.node_id.clone(), member.invitation.clone())).collect();
+
+        if let Some(recovery) = &mut self.recovery {
+            recovery.left_out = state.authority().map(|_| left_out);
+        }
+    }
+
+    /// Whether this is a managed cluster that was recovered.
+    #[must_use]
+    pub fn is_managed_recovery(&self) -> bool {
+        self.left_out().is_some()
+    }
+
+    /// Whether the last recovery has left this member out, and it has used no invitation since.
+    #[must_use]
+    pub fn has_left_out(&self, member: &Member) -> bool {
+        let used = self.left_out().and_then(|left_out| left_out.get(&member.node_id));
+        used == Some(&member.invitation) && self.peer(&member.node_id).is_none()
+    }
+
+    /// Whether the server with this node ID needs an invitation. A recovery may have missed that it has joined.
+    pub(crate) fn keeps_out(&self, state: &State, id: &str) -> bool {
+        let is_admitted =
+            |member: &Member| member.is_server && member.node_id.eq_ignore_ascii_case(id) && !self.has_left_out(member);
+
+        self.is_managed_recovery() && self.peer(id).is_none() && !state.members().any(is_admitted)
+    }
+
+    fn left_out(&self) -> Option<&BTreeMap<String, String>> {
+        self.recovery.as_ref()?.left_out.as_ref()
     }
 
     /// The id that the cluster had before any recovery.
@@ -140,7 +182,7 @@ mod tests {
     fn a_list_over_its_limit_is_refused() {
         for (former, recent) in [(FORMER_MAX + 1, 0), (0, RECENT_MAX + 1)] {
             let list = |length| vec![Former::default(); length];
-            let recovery = Some(Recovery { index: 1, former: list(former), recent: list(recent) });
+            let recovery = Some(Recovery { index: 1, former: list(former), recent: list(recent), left_out: None });
             assert_eq!(Configuration::decode(&Configuration { recovery, ..voters(0) }.encode()), None);
         }
     }

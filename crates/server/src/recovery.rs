@@ -136,7 +136,9 @@ fn begin_with(data_dir: &Path, settings: &Settings, peers: BTreeMap<u64, Peer>) 
     let (mut replica, _) = opened.map_err(|error| error.to_string())?;
     replica.outage().map_or(Ok(()), |error| Err(error.to_string()))?;
     let (state, meta) = (replica.state().clone(), replica.snapshot_meta());
-    let configuration = replica.configuration().recovered(peers, meta.index, state.level());
+    let mut configuration = replica.configuration().recovered(peers, meta.index, state.level());
+    configuration.note_left_out(&state);
+
     let write = &mut |out: &mut dyn io::Write| codec::write_snapshot(&state, out).map_err(io::Error::other);
     disk::write_snapshot(data_dir, meta, write).map_err(|error| error.to_string())?;
     // Servers with a shorter log are sent the snapshot, which has the new configuration.

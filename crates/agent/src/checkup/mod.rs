@@ -21,6 +21,7 @@ use doctor::facts::{Client, Facts};
 use gossip::serf::consul;
 use gossip::serf::member::{Member, MemberStatus};
 use state::Level;
+use state::member::Refusal;
 use wire::rpc::Empty;
 
 pub(crate) use self::own::{EXAMINE, OwnCertificates, answer_examine};
@@ -57,8 +58,8 @@ impl Agent {
     /// sees by itself. The recovery token has that permission, and works while no server does.
     pub async fn doctor(&self, token: &Secret) -> Result<Report, Error> {
         // No server would resolve the token, and each failed request tells as much.
-        if self.is_expelled() {
-            return Ok(self.expulsion());
+        if let Some(report) = self.exclusion_report() {
+            return Ok(report);
         }
 
         let may = self.resolve_promptly(token).await?;
@@ -93,14 +94,15 @@ impl Agent {
         ))
     }
 
-    /// To an expelled host, the whole cluster seems to be down. The remedies for that would be wrong.
-    fn expulsion(&self) -> Report {
-        doctor::expelled(&self.settings().datacenter, &self.settings().node_name)
+    /// To a host that is expelled or left out, the whole cluster seems to be down. The remedies for that would be wrong.
+    fn exclusion_report(&self) -> Option<Report> {
+        let report = if self.exclusion()? == Refusal::Expelled { doctor::expelled } else { doctor::left_out };
+        Some(report(&self.settings().datacenter, &self.settings().node_name))
     }
 
     async fn examine(&self, depth: Depth, may: &Arc<dyn Authorizer>) -> Report {
-        if self.is_expelled() {
-            return self.expulsion();
+        if let Some(report) = self.exclusion_report() {
+            return report;
         }
 
         let members = self.lan_view().unwrap_or_default();

@@ -7,6 +7,7 @@ use std::time::Duration;
 use cluster::LocalServer;
 use gossip::serf::member::MemberStatus;
 use server::TroubleKind;
+use state::member::Refusal;
 
 use super::own::is_cut_off;
 use crate::Agent;
@@ -23,8 +24,10 @@ impl Agent {
         if own.is_some_and(|own| matches!(own.status, MemberStatus::Leaving | MemberStatus::Left)) {
             return Err("this agent is leaving");
         }
-        if self.is_expelled() {
-            return Err("this host was expelled");
+        match self.exclusion() {
+            Some(Refusal::Expelled) => return Err("this host was expelled"),
+            Some(_) => return Err("a recovery has left this server out"),
+            None => {}
         }
         if let Some(server) = self.cluster().answering_server() {
             return server_readiness(server, is_stale);

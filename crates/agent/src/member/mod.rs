@@ -23,7 +23,7 @@ use net::rpc::Dialer;
 use net::tls::enrolled::Part;
 use net::tls::members::{Listing, Members};
 use parking_lot::Mutex;
-use state::member::{Applicant, Grant, SERVER_NAME, Standing, Ticket, key_digest, key_id};
+use state::member::{Applicant, Grant, Refusal, SERVER_NAME, Standing, Ticket, key_digest, key_id};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 use wire::msgpack;
@@ -151,6 +151,9 @@ impl Agent {
     /// Call it before the agent's ports open.
     pub fn set_membership(&self, membership: Arc<Membership>) {
         trust(&membership.tls, membership.stored().grant.clone(), self.cluster().server().cloned());
+        if let Some(server) = self.cluster().server().cloned() {
+            membership.tls.set_left_out(move |key| is_left_out(&server, &key_id(key)));
+        }
         let _ = self.shared.membership.set(membership);
     }
 
@@ -162,6 +165,16 @@ impl Agent {
     #[must_use]
     pub fn is_expelled(&self) -> bool {
         self.shared.membership.get().is_some_and(|own| own.is_expelled())
+    }
+
+    /// Why the cluster serves this host no more, if this host knows it.
+    #[must_use]
+    pub fn exclusion(&self) -> Option<Refusal> {
+        if self.is_expelled() {
+            return Some(Refusal::Expelled);
+        }
+        let is_left_out = self.cluster().server()?.position().borrow().identity.is_left_out;
+        is_left_out.then(|| Refusal::LeftOut(self.settings().node_name.clone()))
     }
 
     /// Whether a caller at this address may not use the default token. The cluster gives that to the host's own programs.
@@ -216,6 +229,19 @@ fn trust(tls: &Members, grant: Grant, server: Option<LocalServer>) {
             Standing::Unknown { root } => Listing::Unknown { root: key_digest(&root), name: SERVER_NAME },
         }
     });
+}
+
+/// Whether a recovery has left out the server with this key. The survivors may not even know that it has joined.
+fn is_left_out(server: &LocalServer, key: &str) -> bool {
+    let view = Arc::clone(&server.position().borrow());
+    if !view.configuration.is_managed_recovery() {
+        return false;
+    }
+
+    match server.state().member(key) {
+        Some(member) => view.configuration.has_left_out(member),
+        None => server.has_caught_up(),
+    }
 }
 
 /// Asks one server after another, until one has an answer from the leader.

@@ -41,7 +41,6 @@ use cluster::rpc::audit::Protocol;
 use futures_util::future::BoxFuture;
 use http::header::{self, HeaderName, HeaderValue};
 use http::{Method, StatusCode};
-use state::member::Refusal;
 
 pub use self::encode::{Contents, Wire, finish, indented};
 pub use self::facts::{Facts, Load};
@@ -255,13 +254,11 @@ async fn dispatch(api: &Api, route: &Route, req: &mut Request) -> Result<Reply, 
     }
 }
 
-/// To an expelled host, the whole cluster seems to be down, and its own tokens are unknown.
+/// To a host that is expelled or left out, the whole cluster seems to be down, and its own tokens are unknown.
 fn explained(api: &Api, failure: Failure) -> Failure {
-    if (failure.status == StatusCode::INTERNAL_SERVER_ERROR || failure.is_unknown_token) && api.agent.is_expelled() {
-        Failure::internal(Refusal::Expelled.to_string())
-    } else {
-        failure
-    }
+    let may_mislead = failure.status == StatusCode::INTERNAL_SERVER_ERROR || failure.is_unknown_token;
+    let exclusion = may_mislead.then(|| api.agent.exclusion()).flatten();
+    exclusion.map_or(failure, |refusal| Failure::internal(refusal.to_string()))
 }
 
 async fn authorize_and_handle(api: &Api, route: &Route, req: &mut Request) -> Result<Reply, Failure> {

@@ -55,6 +55,7 @@ fn status(invocation: &mut Invocation<'_>) -> Exit {
     let names: BTreeSet<_> = status.members.iter().map(|member| member.node.to_lowercase()).collect();
     let rows = status.members.iter().chain(&status.expelled).map(|member| row(member, &names));
     invocation.io.say(table(["Node", "ID", "Role", "Group", "Status", "Keys", "Certificate ends"], rows));
+    say_left_out(invocation, &status);
     invocation.io.say(match status {
         Status { managed: false, .. } => {
             "\nThis cluster was set up by hand, so only expelled hosts are listed.".to_owned()
@@ -63,6 +64,19 @@ fn status(invocation: &mut Invocation<'_>) -> Exit {
         _ => format!("\nThe root is from {}.", seconds(status.root_created)),
     });
     Ok(0)
+}
+
+fn say_left_out(invocation: &mut Invocation<'_>, status: &Status) {
+    let names: Vec<_> = status.members.iter().filter(|it| it.left_out).map(|it| it.node.as_str()).collect();
+    let program = &invocation.program.name;
+
+    if !names.is_empty() {
+        invocation.io.say(format_args!(
+            "\nA recovery has left out these servers: {}. Expel each, or let it `cluster join` again with:\n    \
+             {program} cluster invite -server -node=NAME -replace",
+            names.join(", ")
+        ));
+    }
 }
 
 /// `names` has those of the current members.
@@ -76,6 +90,7 @@ fn row(member: &MemberStatus, names: &BTreeSet<String>) -> [String; 7] {
     let (status, keys) = match member {
         MemberStatus { expelled_at: Some(_), node, .. } if names.contains(&node.to_lowercase()) => ("replaced", ""),
         MemberStatus { expelled_at: Some(_), .. } => ("expelled", ""),
+        MemberStatus { left_out: true, .. } => ("left out", ""),
         MemberStatus { unconfirmed: true, .. } => ("unknown", keys),
         MemberStatus { running: true, .. } => ("running", keys),
         _ => ("off", keys),
@@ -117,9 +132,9 @@ pub(super) fn await_rotation(invocation: &mut Invocation<'_>) -> Exit {
         invocation.block_on(async |_| tokio::time::sleep(POLL_INTERVAL).await)?;
     };
 
+    let lacking = || status.members.iter().filter(|member| !member.current && !member.left_out);
     let behind = |running| {
-        let members =
-            status.members.iter().filter(|member| !member.current && (member.running || member.unconfirmed) == running);
+        let members = lacking().filter(|member| (member.running || member.unconfirmed) == running);
         Some(members.map(|member| member.node.as_str()).collect::<Vec<_>>().join(", ")).filter(|it| !it.is_empty())
     };
     let name = &invocation.program.name;
@@ -136,10 +151,9 @@ pub(super) fn await_rotation(invocation: &mut Invocation<'_>) -> Exit {
             "Not reached, because they are off: {names}. They catch up at their start. Expel those that are gone."
         ));
     }
-    if status.members.iter().any(|member| member.server && !member.current && !member.running) {
-        invocation.io.say(
-            "A server is among them. A recovery undoes the expulsions that its survivors have missed: repeat those.",
-        );
+    if lacking().any(|member| member.server && !member.running) {
+        invocation.io.say("A server is among them. After a recovery from its data, repeat this command.");
     }
+    say_left_out(invocation, &status);
     Ok(0)
 }

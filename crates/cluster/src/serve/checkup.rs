@@ -23,11 +23,12 @@ use state::{Query as _, ReadSet, State};
 use tokio::time::timeout;
 use wire::rpc::Empty;
 
+use crate::features::member::left_out;
 use crate::route::handle::anonymous;
 use crate::rpc::{self, Remote, RpcClient};
 use crate::tokens::lookup::fetch_token;
 use crate::tokens::remote::expanded_token;
-use crate::{Cluster, Error, Features, MethodSpec};
+use crate::{Cluster, Error, Features, LocalServer, MethodSpec};
 
 /// How long one fact may take. Enough for a connection with TLS around the world.
 const WAIT: Duration = Duration::from_millis(2500);
@@ -131,7 +132,7 @@ impl Features {
                 gateways: self.gateway_facts(&state),
                 unattended_checks: self.external.unattended_checks(may).await,
                 unsynced_agents: self.unsynced.unsynced_agents(may),
-                members: member_facts(&state, may),
+                members: member_facts(&self.server, &state, may),
             };
             (facts, unchecked)
         })
@@ -181,7 +182,7 @@ impl Features {
     }
 }
 
-fn member_facts(state: &State, may: &dyn Authorizer) -> facts::Members {
+fn member_facts(server: &LocalServer, state: &State, may: &dyn Authorizer) -> facts::Members {
     const NAMES_MAX: usize = 10;
     let now = wall_clock().unix_seconds();
     let overdue: Vec<_> = state.members().filter(|member| state.status_of(member, now).renewal_overdue).collect();
@@ -193,6 +194,7 @@ fn member_facts(state: &State, may: &dyn Authorizer) -> facts::Members {
     facts::Members {
         servers: state.members().filter(|member| member.is_server).count(),
         expelled_servers: expelled.map(|member| member.node_id.clone()).collect(),
+        left_out_servers: left_out(server, state).into_iter().map(|member| member.name.clone()).collect(),
         lasting_clients: clients().filter(|member| member.group.is_empty()).count(),
         running_clients: clients().filter(|member| state.is_running(member)).count(),
         overdue: overdue.len(),

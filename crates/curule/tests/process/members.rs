@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -84,10 +84,17 @@ impl Host {
 
     /// Writes a `peers.json` that names only this server.
     fn prepare_recovery(&self) {
-        let dir = self.home.data_dir();
-        let id = fs::read_to_string(dir.join("node-id")).expect("it has an ID");
-        let peers = json!([{"id": id.trim(), "address": format!("127.0.0.1:{}", self.rpc_port)}]);
-        fs::write(dir.join("raft/peers.json"), peers.to_string()).expect("it has a raft directory");
+        self.prepare_recovery_of(&[self]);
+    }
+
+    fn prepare_recovery_of(&self, survivors: &[&Host]) {
+        let entry = |host: &&Host| {
+            let id = fs::read_to_string(host.home.data_dir().join("node-id")).expect("it has an ID");
+            json!({"id": id.trim(), "address": format!("127.0.0.1:{}", host.rpc_port)})
+        };
+
+        let peers = Value::from_iter(survivors.iter().map(entry));
+        fs::write(self.home.data_dir().join("raft/peers.json"), peers.to_string()).expect("it has a raft directory");
     }
 
     fn gossip_keys(&self) -> String {
@@ -565,8 +572,130 @@ fn after_a_lost_majority_a_client_agent_lists_the_peers_and_expel_waits_for_no_l
     wait_until("it takes writes", || founder.order(&["kv", "put", "a", "1"]).is_ok());
 
     let said = founder.order(&["cluster", "expel", "-wait=45s", "s2"]).unwrap();
-    assert!(said.contains("gossip key is replaced") && said.contains("are off: s3"), "{said}");
-    assert!(said.contains("A recovery undoes the expulsions"), "{said}");
+    assert!(said.contains("gossip key is replaced") && said.contains("left out these servers: s3."), "{said}");
+}
+
+impl Founder {
+    /// Starts the server again from a copy of its data directory, with a `peers.json` that names only it.
+    fn recover_from(self, copy: &Path) -> Founder {
+        let Founder { host, agent, token } = self;
+        agent.crash();
+        fs::remove_dir_all(host.home.data_dir()).expect("it has a data directory");
+        fs::rename(copy, host.home.data_dir()).expect("there is a copy");
+        host.prepare_recovery();
+
+        let founder = Founder { agent: host.start(), host, token };
+        wait_until("it takes writes", || founder.order(&["kv", "put", "secret", "new"]).is_ok());
+        founder
+    }
+
+    /// Copies the data directory while the server is frozen.
+    fn copy_data(&self) -> PathBuf {
+        let copy = self.host.home.path().join("copy");
+        self.agent.signal(Signal::SIGSTOP);
+        let copied = Command::new("cp").arg("-a").arg(self.host.home.data_dir()).arg(&copy).status();
+        self.agent.signal(Signal::SIGCONT);
+
+        assert!(copied.expect("cp runs").success());
+        copy
+    }
+
+    /// Waits until a server has given way, and checks that it gets no data and no place in Raft's configuration.
+    #[track_caller]
+    fn assert_kept_out(&self, host: &Host, agent: &Agent) {
+        host.home.logged("this server follows the history of");
+
+        // Each waits for a leader for seconds, which is time enough to add the server.
+        for path in ["/v1/kv/secret", "/v1/kv/secret?stale"] {
+            let answer = self.get(agent, path);
+            assert!(answer.code == 500 && answer.text().contains("-node=s2 -replace"), "{path}: {}", answer.text());
+        }
+        let peers = self.get(&self.agent, "/v1/operator/raft/configuration").json();
+        assert_eq!(peers["Servers"].as_array().map(Vec::len), Some(1), "{peers}");
+    }
+}
+
+#[test]
+fn a_recovery_that_has_missed_an_expulsion_does_not_undo_it() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let [(gone, agent), (_host, lost)] = ["s2", "s3"].map(|name| founder.add(name, &["-server"]));
+    founder.await_healthy_voters(&founder.agent, 3);
+    agent.crash();
+
+    let copy = founder.copy_data();
+    founder.order(&["cluster", "expel", "-wait=0s", "s2"]).unwrap();
+    lost.crash();
+    let founder = founder.recover_from(&copy);
+
+    founder.assert_kept_out(&gone, &gone.start());
+    assert_eq!(founder.member(&founder.agent, "s2").unwrap()["LeftOut"], true);
+}
+
+#[test]
+fn a_server_whose_joining_a_recovery_has_missed_needs_an_invitation() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let copy = founder.copy_data();
+    let (unknown, agent) = founder.add("s2", &["-server"]);
+    founder.await_healthy_voters(&founder.agent, 2);
+    agent.crash();
+    let founder = founder.recover_from(&copy);
+
+    let agent = unknown.start();
+    let address = format!("-http-addr={}", unknown.http);
+    let follow = format!("-follow=127.0.0.1:{}", founder.host.rpc_port);
+    let order = ["operator", "raft", "discard-history", &address, "-token", &founder.token, &follow];
+    wait_until("it gives up its history", || curule(&order).is_ok());
+    founder.assert_kept_out(&unknown, &agent);
+
+    unknown.set_up("join", &[&founder.invite(&["-server", "-node=s2", "-replace"])]).unwrap();
+    founder.await_healthy_voters(&founder.agent, 2);
+}
+
+#[test]
+fn a_server_that_a_recovery_has_left_out_returns_with_an_invitation() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let (lost, agent) = founder.add("s2", &["-server"]);
+    founder.await_healthy_voters(&founder.agent, 2);
+    agent.crash();
+    let copy = founder.copy_data();
+    let founder = founder.recover_from(&copy);
+
+    let agent = lost.start();
+    founder.assert_kept_out(&lost, &agent);
+    assert!(founder.get(&founder.agent, "/v1/operator/doctor").text().contains("server_left_out"));
+    assert_eq!(founder.get(&founder.agent, "/v1/health/node/s2").json()[0]["Status"], "critical");
+    assert_refused(lost.set_up("join", &[&founder.invite(&["-server"])]), "has left out the server");
+
+    lost.set_up("join", &[&founder.invite(&["-server", "-node=s2", "-replace"])]).unwrap();
+    founder.await_healthy_voters(&founder.agent, 2);
+    founder.await_current(&founder.agent, "s2");
+    wait_until("it has the data", || founder.get(&agent, "/v1/kv/secret?stale&raw").text() == "new");
+}
+
+#[test]
+fn a_corrected_peers_file_needs_no_invitation() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let (second, agent) = founder.add("s2", &["-server"]);
+    founder.await_healthy_voters(&founder.agent, 2);
+    agent.crash();
+    let copy = founder.copy_data();
+    let founder = founder.recover_from(&copy);
+
+    let agent = second.start();
+    wait_until("it has given way", || founder.get(&agent, "/v1/status/ready").text().contains("left this server out"));
+    agent.crash();
+
+    let Founder { host, agent, token } = founder;
+    agent.crash();
+    for survivor in [&host, &second] {
+        survivor.prepare_recovery_of(&[&host, &second]);
+    }
+    let [agent, other] = [&host, &second].map(Host::start);
+    let founder = Founder { host, agent, token };
+
+    founder.await_healthy_voters(&founder.agent, 2);
+    founder.await_current(&founder.agent, "s2");
+    wait_until("it has the data", || founder.get(&other, "/v1/kv/secret?stale&raw").text() == "new");
 }
 
 /// Two of three servers are off. The third is recovered, expels them, and is off too. Returns it, them and the token.

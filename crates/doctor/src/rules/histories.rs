@@ -3,18 +3,20 @@
 use std::collections::BTreeSet;
 
 use crate::Report;
+use crate::facts::Facts;
 use crate::kinds::{
     AWAITING_REPAIR, HISTORIES_DIFFER, Kind, NO_LEADER, PEER_UNREACHABLE, QUORUM_LOST, SERVER_BEHIND, SERVER_DOWN,
-    SERVER_NOT_MEMBER, SEVERAL_LEADERS, STATE_DIVERGED, TOO_FEW_SERVERS,
+    SERVER_LEFT_OUT, SERVER_NOT_MEMBER, SEVERAL_LEADERS, STATE_DIVERGED, TOO_FEW_SERVERS,
 };
 
-const MISLEADING: [&Kind; 10] = [
+const MISLEADING: [&Kind; 11] = [
     &AWAITING_REPAIR,
     &NO_LEADER,
     &PEER_UNREACHABLE,
     &QUORUM_LOST,
     &SERVER_BEHIND,
     &SERVER_DOWN,
+    &SERVER_LEFT_OUT,
     &SERVER_NOT_MEMBER,
     &SEVERAL_LEADERS,
     &STATE_DIVERGED,
@@ -22,6 +24,19 @@ const MISLEADING: [&Kind; 10] = [
 ];
 const DECIDE_FIRST: &str =
     "Deal with histories_differ first. Until then, remove no server and delete no data directory.";
+pub(super) const LEFT_OUT: &str = "peers.json did not list it, and the survivors may have missed its expulsion";
+
+/// Replaces the findings about servers that a recovery has left out, which follow from that.
+pub(super) fn check_left_out(facts: &Facts, report: &mut Report) {
+    let leaders = facts.servers.iter().filter_map(|server| server.facts()?.leader.as_ref());
+    let names: BTreeSet<_> = leaders.flat_map(|leader| &leader.members.left_out_servers).collect();
+
+    report.findings.retain(|finding| finding.code == HISTORIES_DIFFER.code || !names.contains(&finding.node));
+    report.unchecked.retain(|unchecked| !names.contains(&unchecked.node));
+    for name in names {
+        report.add(&SERVER_LEFT_OUT, name, LEFT_OUT);
+    }
+}
 
 /// Call it after the other rules.
 pub(super) fn put_first(report: &mut Report) {

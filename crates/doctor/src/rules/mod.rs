@@ -13,7 +13,7 @@ use std::cmp::Reverse;
 use wire::duration::GoDuration;
 
 use crate::facts::{AgentFacts, Answer, Contact, Facts, Server, ServerFacts};
-use crate::kinds::{EXPELLED, Kind};
+use crate::kinds::{EXPELLED, Kind, SERVER_LEFT_OUT};
 use crate::{Finding, Report, Status, Unchecked};
 
 /// The report of a host that knows that it was expelled.
@@ -22,6 +22,14 @@ pub fn expelled(datacenter: &str, node: &str) -> Report {
     let mut report = Report { datacenter: datacenter.to_owned(), node: node.to_owned(), ..Report::default() };
     report.add(&EXPELLED, node, "the leader refuses its key");
     Report { status: EXPELLED.severity, ..report }
+}
+
+/// The report of a server that knows that a recovery has left it out. It serves nothing.
+#[must_use]
+pub fn left_out(datacenter: &str, node: &str) -> Report {
+    let mut report = Report { datacenter: datacenter.to_owned(), node: node.to_owned(), ..Report::default() };
+    report.add(&SERVER_LEFT_OUT, node, histories::LEFT_OUT);
+    Report { status: SERVER_LEFT_OUT.severity, ..report }
 }
 
 /// Applies all rules.
@@ -46,6 +54,7 @@ pub fn examine(facts: &Facts) -> Report {
     servers::check_versions(facts, &mut report);
     clocks::check(facts, &mut report);
     clients::check(facts, &mut report);
+    histories::check_left_out(facts, &mut report);
     histories::put_first(&mut report);
 
     report.findings.sort_by_key(|finding| Reverse(finding.severity));

@@ -239,9 +239,13 @@ async fn connection(mut stream: BoxedStream, peer: SocketAddr, common: &Common, 
     if let (Some(FirstByte::Raft), Err(reason)) = (FirstByte::of(first), &admitted.as_server) {
         return warn!(%peer, operation = "raft RPC", "{reason}");
     }
+
+    let refused = admitted.until_refused(FirstByte::of(first) == Some(FirstByte::Raft));
     tokio::select! {
+        // A host that is refused from the start must get no answer.
+        biased;
+        () = refused => warn!(%peer, "closing the RPC conn of a host that is no longer a member"),
         () = answer(first, Box::new(stream), peer, common, is_raft) => {}
-        () = admitted.until_refused() => warn!(%peer, "closing the RPC conn of a host that is no longer a member"),
     }
 }
 

@@ -4,7 +4,7 @@
 //! A client agent's key never passes for a server's.
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use aws_lc_rs::digest::{SHA256, digest};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -35,18 +35,24 @@ pub enum Listing {
 }
 
 type List = Arc<dyn Fn(&KeyDigest) -> Listing + Send + Sync>;
+type KeyTest = Box<dyn Fn(&KeyDigest) -> bool + Send + Sync>;
 
 /// This member's certificate, and its list of the others. Clones share both.
 #[derive(Clone)]
 pub struct Members {
     pub identity: IssuedIdentity,
     list: watch::Sender<List>,
+    is_left_out: Arc<OnceLock<KeyTest>>,
 }
 
 /// It refuses all peers until it has a list.
 impl Default for Members {
     fn default() -> Self {
-        Members { identity: IssuedIdentity::default(), list: watch::Sender::new(Arc::new(|_| Listing::Expelled)) }
+        Members {
+            identity: IssuedIdentity::default(),
+            list: watch::Sender::new(Arc::new(|_| Listing::Expelled)),
+            is_left_out: Arc::default(),
+        }
     }
 }
 
@@ -77,6 +83,16 @@ impl Members {
         self.list.send_replace(Arc::new(list));
     }
 
+    /// Servers that a recovery has left out get no answers to calls. They still need Raft's connections, on which they
+    /// learn that they must not elect a leader. Only the first test that is set counts.
+    pub fn set_left_out(&self, test: impl Fn(&KeyDigest) -> bool + Send + Sync + 'static) {
+        let _ = self.is_left_out.set(Box::new(test));
+    }
+
+    fn is_left_out(&self, certificate: &[u8]) -> bool {
+        self.is_left_out.get().is_some_and(|test| key_digest(certificate).is_ok_and(|key| test(&key)))
+    }
+
     fn listing(&self, certificate: &[u8]) -> Result<Listing, Fault> {
         let key = key_digest(certificate)?;
         let list = Arc::clone(&self.list.borrow());
@@ -84,12 +100,13 @@ impl Members {
     }
 
     /// Returns when the list no longer admits the holder of this certificate, which it has `admitted`.
-    pub(super) async fn until_refused(&self, certificate: &[u8], mut admitted: Listing) {
+    pub(super) async fn until_refused(&self, certificate: &[u8], mut admitted: Listing, is_raft: bool) {
         let mut lists = self.list.subscribe();
         lists.mark_changed();
 
         while lists.changed().await.is_ok() {
             match self.listing(certificate) {
+                _ if !is_raft && self.is_left_out(certificate) => return,
                 Ok(listed @ (Listing::Server | Listing::Client)) => admitted = listed,
                 Ok(unknown @ Listing::Unknown { .. }) if unknown == admitted => {}
                 _ => return,

@@ -286,9 +286,9 @@ pub(crate) struct Admitted {
 
 impl Admitted {
     /// Returns when the client is no longer a member; never in a cluster that is not managed.
-    pub(crate) async fn until_refused(&self) {
+    pub(crate) async fn until_refused(&self, is_raft: bool) {
         match &self.member {
-            Some((members, certificate, listing)) => members.until_refused(certificate, *listing).await,
+            Some((members, certificate, listing)) => members.until_refused(certificate, *listing, is_raft).await,
             None => std::future::pending().await,
         }
     }

@@ -74,6 +74,11 @@ impl Account {
         !self.hello.lacks_data && recovery.is_some_and(|recovery| self.log().through == recovery.index)
     }
 
+    /// Whether it serves in a managed cluster that was recovered, and that does not have this server.
+    pub(super) fn leaves_out(&self, number: u64) -> bool {
+        self.hello.serves && self.configuration.is_managed_recovery() && !self.configuration.peers.contains_key(&number)
+    }
+
     /// Describes both histories for the operator.
     pub(super) fn contrast(&self, other: &Account) -> String {
         let parting = match self.log().common(other.log()) {

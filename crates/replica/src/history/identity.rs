@@ -13,6 +13,8 @@ pub struct Identity {
     pub is_outgrown: bool,
     /// Another history of this cluster is serving with more voters. Empty servers belong there.
     pub is_outnumbered: bool,
+    /// This server has given way to a recovered managed cluster, and waits until that adds it.
+    pub is_left_out: bool,
 }
 
 /// Tells the servers of different histories apart.
@@ -43,13 +45,14 @@ impl Replica {
         let is_outgrown = larger.iter().any(|other| other.cluster == own.cluster);
         let voters = own.voter_numbers().filter(|_| own.voters() == 1 || is_outgrown);
 
-        let side = if self.histories.stays_out {
+        let is_left_out = own.memory.is_left_out || self.histories.departure().is_some_and(|own| own.is_left_out);
+        let side = if self.histories.stays_out || is_left_out {
             Side::Out
         } else if self.repair.is_some() || !own.votes(self.me) {
             Side::Unknown
         } else {
             Side::Of(voters.fold(own.cluster, |side, voter| mix(side ^ voter)))
         };
-        Identity { cluster: (!is_blank).then(|| own.origin()), side, is_outgrown, is_outnumbered }
+        Identity { cluster: (!is_blank).then(|| own.origin()), side, is_outgrown, is_outnumbered, is_left_out }
     }
 }

@@ -16,6 +16,10 @@ pub struct Memory {
     strays: Vec<u64>,
     /// Only on the disk, while the files of this history are set aside.
     pub(crate) destination: Option<Destination>,
+    /// This server has given way to a recovered managed cluster, and waits for its invitation. That can take days. If it
+    /// voted meanwhile, the lost servers would serve their old data whenever the survivors restart.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_left_out: bool,
 }
 
 /// The history for which a server has given up its own.
@@ -80,8 +84,16 @@ impl Replica {
     pub(crate) fn resume_departure(&mut self, stored: Configuration, cause: &str, now: Moment) -> Configuration {
         let Some(Destination { cluster, lacks_writes, .. }) = stored.memory.destination else { return stored };
 
-        self.histories.departure = Some(Departure { began: now, discarded: lacks_writes.then(|| cause.to_owned()) });
+        let discarded = lacks_writes.then(|| cause.to_owned());
+        self.histories.departure = Some(Departure { began: now, discarded, is_left_out: false });
         Configuration { cluster, ..Configuration::default() }
+    }
+
+    /// See [`Memory::is_left_out`].
+    pub(super) fn remember_left_out(&mut self, is_left_out: bool) {
+        if std::mem::replace(&mut self.node.mut_store().configuration.memory.is_left_out, is_left_out) != is_left_out {
+            self.save_lineage();
+        }
     }
 
     /// Otherwise a restart of the majority would hand the cluster to a stray server.

@@ -5,7 +5,8 @@
 //! then repaired like one that has lost its data.
 //!
 //! Invariants: giving up a history changes no file until the other history begins the repair. If that history falls
-//! silent before, or the server restarts, the server is back in its own.
+//! silent before, or the server restarts, the server is back in its own. If a managed cluster has left it out, it no
+//! longer votes there.
 //!
 //! Not here: the ID of a recovered cluster (`recovery.rs`), and the files that are set aside (`disk`).
 
@@ -103,6 +104,8 @@ pub(crate) struct Departure {
     began: Moment,
     /// Describes the files, if they may have writes of clients that the new history lacks.
     discarded: Option<String>,
+    /// The other history adds this server only after an invitation.
+    is_left_out: bool,
 }
 
 impl Contact {
@@ -228,7 +231,9 @@ impl Replica {
 
     /// Whether this server must not stand for election now.
     pub(crate) fn holds_back(&self) -> bool {
-        self.histories.stays_out || self.histories.asks_for.is_some() && self.configuration().is_sole_voter(self.me)
+        let own = self.configuration();
+        let is_asking = self.histories.asks_for.is_some() && own.is_sole_voter(self.me);
+        self.histories.stays_out || is_asking || own.memory.is_left_out
     }
 
     /// Whether this cluster may only stand in for one whose servers start later. Agents alone do not make it real.
@@ -249,6 +254,10 @@ impl Replica {
 
         if self.configuration().lineage.tip().1 != self.histories.saved_epoch {
             self.save_lineage();
+        }
+        if self.has_leader(now) {
+            // Its own history has gone on without its vote.
+            self.remember_left_out(false);
         }
         self.forget_silent_servers(now);
         self.return_if_deserted(now)?;
@@ -377,8 +386,12 @@ impl Replica {
         let cause = format!("this server follows the history of {address}, because {}", reason.text());
         let discarded = own.has_writes_beyond(other).then(|| format!("{cause}. At that time, {}", own.contrast(other)));
 
+        let is_left_out = other.leaves_out(self.me);
+        self.remember_left_out(is_left_out);
+
         let store = self.withdraw_store();
-        self.histories = Histories { departure: Some(Departure { began: now, discarded }), ..Histories::default() };
+        let departure = Some(Departure { began: now, discarded, is_left_out });
+        self.histories = Histories { departure, ..Histories::default() };
         self.await_repair(store, other.configuration.clone(), Loss::Proven(cause), now)
     }
 

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use state::Level;
 use state::autopilot::Config;
+use state::member::Refusal;
 use wire::time::GoTime;
 
 use super::TaskContext;
@@ -89,6 +90,8 @@ fn of_member(look: &TaskContext<'_>, member: &Member, server: &ServerMember, sev
         Admission::Refused(reason.to_owned())
     } else if server.admission == Admission::FormerConsul {
         Admission::Refused("it runs Consul. Stop it, and disable its unit".to_owned())
+    } else if look.servers.keeps_out(look.state, &member.id) {
+        Admission::Refused(Refusal::LeftOut(member.name.clone()).to_string())
     } else if server.level < look.state.level() {
         let (supported, needed) = (server.level, look.state.level());
         Admission::Refused(format!("it supports feature level {supported}, and the cluster is at {needed}: upgrade it"))

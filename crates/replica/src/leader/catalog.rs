@@ -28,6 +28,7 @@ const REMOVALS_MAX: usize = 128;
 
 const ALIVE: &str = "Agent alive and reachable";
 const FAILED: &str = "Agent not live or unreachable";
+const LEFT_OUT: &str = "A recovery has left this server out";
 
 #[derive(Debug, Default)]
 pub(super) struct Catalog {
@@ -59,11 +60,21 @@ impl Catalog {
         self.left = left.map(|member| member.name.clone()).collect();
 
         for member in look.members.iter().filter(|member| member.name != *own) {
-            let changes = match member.status {
-                Status::Alive | Status::Leaving => register(look, member, "passing", ALIVE),
+            // Such a server cannot report its checks.
+            let is_kept_out = member.server.is_some() && look.servers.keeps_out(look.state, &member.id);
+            let critical = |output| match look.state.node_by_name(&member.name) {
+                Some(_) => register(look, member, "critical", output),
                 // Compat: a failed member is not added to the catalog if it is not there yet.
-                Status::Failed if look.state.node_by_name(&member.name).is_none() => Vec::new(),
-                Status::Failed => register(look, member, "critical", FAILED),
+                None => Vec::new(),
+            };
+
+            let changes = match member.status {
+                Status::Alive | Status::Leaving if is_kept_out => {
+                    // Its name may belong to a successor.
+                    if other_holder(look, &member.name, &member.id).is_some() { Vec::new() } else { critical(LEFT_OUT) }
+                }
+                Status::Alive | Status::Leaving => register(look, member, "passing", ALIVE),
+                Status::Failed => critical(FAILED),
                 Status::Left if other_holder(look, &member.name, &member.id).is_some() => Vec::new(),
                 Status::Left => look.state.departure(&look.settings.datacenter, &member.name),
             };

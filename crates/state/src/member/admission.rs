@@ -39,6 +39,8 @@ pub enum Refusal {
     NameInUse(String),
     StillRunning(String),
     Full,
+    /// It has the server's name. It is sent as an error, so that the host goes on to the servers of its own history.
+    LeftOut(String),
 }
 
 impl fmt::Display for Refusal {
@@ -65,6 +67,11 @@ impl fmt::Display for Refusal {
             ),
             Refusal::StillRunning(name) => write!(f, "the member {name:?} still runs. Stop it, and give gossip some seconds to notice"),
             Refusal::Full => write!(f, "the cluster has {MEMBERS_MAX} members already"),
+            Refusal::LeftOut(name) => write!(
+                f,
+                "a recovery has left out the server {name:?}, and may have missed its expulsion. To let it back in, \
+                 run `curule cluster join` there, with an invitation from `curule cluster invite -server -node={name} -replace`"
+            ),
         }
     }
 }

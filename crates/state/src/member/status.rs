@@ -34,6 +34,8 @@ pub struct MemberStatus {
     pub running: bool,
     /// The catalog has it as running, but the asked agent's gossip does not, as after a restore. That agent sets it.
     pub unconfirmed: bool,
+    /// A recovery has left this server out, so it needs an invitation. Raft's configuration has that, not the state.
+    pub left_out: bool,
     /// Whether it has confirmed the current keys.
     pub current: bool,
     /// It cannot store its keys, so it would start with older ones. The asked agent sets it, from gossip.
@@ -96,6 +98,7 @@ impl State {
             group: member.group.clone(),
             running,
             unconfirmed: false,
+            left_out: false,
             current: authority.is_some_and(|authority| authority.generation == member.generation),
             unsaved: false,
             certificate_expires: authority.map(|_| GoTime::from_unix(member.expires, 0)),

@@ -130,6 +130,9 @@ impl Enroll {
     async fn renew(self, server: &LocalServer, key: String, shown: Certificate) -> Result<Enrolled, Error> {
         let state = server.state();
         let Some(member) = state.member(&key) else { return Ok(Enrolled::Refused(state.refusal_of(&key))) };
+        if server.position().borrow().configuration.has_left_out(member) {
+            return Err(state::Error::from(Refusal::LeftOut(member.name.clone())).into());
+        }
         let certificate = state.require_authority()?.certify(member, shown, rand::random(), now())?;
 
         // The host's requests wait for it.

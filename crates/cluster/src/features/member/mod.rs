@@ -7,11 +7,13 @@ mod enroll;
 mod expel;
 mod orders;
 
+use std::sync::Arc;
+
 use acl::{AllowAll, Secret};
 use ca::{KeyKind, PrivateKey};
 use server::wall_clock;
-use state::member::{Authority, MemberCommand, NewKeys};
-use state::{Command, Level};
+use state::member::{Authority, Member, MemberCommand, NewKeys};
+use state::{Command, Level, State};
 
 pub(crate) use self::duties::maintain_members;
 pub(crate) use self::enroll::enroll;
@@ -40,6 +42,12 @@ pub fn new_gossip_key() -> Secret {
 /// A new gossip key, and a new root.
 async fn new_keys(authority: &Authority) -> Result<NewKeys, Error> {
     Ok(NewKeys { gossip: new_gossip_key(), root: Some(authority.next_root(new_key().await?, now())?) })
+}
+
+/// The servers that need an invitation, because a recovery has left them out.
+pub(crate) fn left_out<'a>(server: &LocalServer, state: &'a State) -> Vec<&'a Member> {
+    let view = Arc::clone(&server.position().borrow());
+    state.members().filter(|member| member.is_server && view.configuration.has_left_out(member)).collect()
 }
 
 /// The caller has checked the permissions.

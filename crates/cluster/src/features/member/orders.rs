@@ -10,7 +10,7 @@ use state::member::{Invitation, InvitationStatus, MemberCommand, Status, Terms, 
 use tokio::time::{Instant, sleep};
 use wire::rpc::Empty;
 
-use super::{change, method, new_keys, now};
+use super::{change, left_out, method, new_keys, now};
 use crate::route::endpoint::Endpoint;
 use crate::rpc::audit::Object;
 use crate::{Error, LocalServer, MethodSpec, RateClass};
@@ -30,7 +30,14 @@ impl Endpoint for ClusterStatus {
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Status, Error> {
         may.require(Need::read(Resource::Operator)).map_err(state::Error::from)?;
-        Ok(server.state().member_status(&**may, now()))
+        let state = server.state();
+        let mut status = state.member_status(&**may, now());
+
+        let left_out = left_out(server, &state);
+        for member in &mut status.members {
+            member.left_out = left_out.iter().any(|other| other.node_id == member.id);
+        }
+        Ok(status)
     }
 }
 
