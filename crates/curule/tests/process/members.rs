@@ -673,6 +673,26 @@ fn a_server_that_a_recovery_has_left_out_returns_with_an_invitation() {
 }
 
 #[test]
+fn of_two_servers_that_are_each_recovered_alone_one_says_that_it_is_left_out() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let (second, other) = founder.add("s2", &["-server"]);
+    founder.await_healthy_voters(&founder.agent, 2);
+    let Founder { host, agent, token } = founder;
+    agent.crash();
+    other.crash();
+
+    let hosts = [host, second];
+    hosts.iter().for_each(Host::prepare_recovery);
+    let agents = hosts.each_ref().map(Host::start);
+    let says = |agent: &Process, path: &str| agent.get(path).header("X-Consul-Token", &token).send().text();
+    let is_left_out = |agent: &Process| says(agent, "/v1/status/ready").contains("left this server out");
+    wait_until("one has given way", || agents.iter().any(is_left_out));
+
+    let report = says(agents.iter().find(|agent| is_left_out(agent)).unwrap(), "/v1/operator/doctor");
+    assert!(report.contains("server_left_out") && !report.contains("quorum_lost"), "{report}");
+}
+
+#[test]
 fn a_corrected_peers_file_needs_no_invitation() {
     let founder = Founder::new(Host::new("s1"), &[]);
     let (second, agent) = founder.add("s2", &["-server"]);

@@ -292,6 +292,17 @@ fn second_cluster_at_the_address_of_a_lost_server_is_reported_on_both_sides() {
     assert_eq!(["new", ids[0]].map(|id| pool.replica(id).rivals().len()), [1, 1]);
 }
 
+/// The store of a managed cluster's server, after a `peers.json` that names only it.
+fn recovered_alone(pool: &mut Pool, id: &str) -> Box<MemoryLog> {
+    let mut image = pool.image(id);
+    let known = pool.replica(id).configuration();
+    let mut recovered = known.recovered(founding(&[id]).peers, image.last_index(), Level::REPAIR);
+
+    recovered.recovery.as_mut().unwrap().left_out = Some(Default::default());
+    image.set_configuration(recovered.encode()).unwrap();
+    image
+}
+
 /// A managed cluster is recovered on its leader. The two lost servers have given way to it, and then lost it.
 fn left_out_majority() -> (Pool, [&'static str; 2]) {
     let (mut pool, ids) = Pool::started(&THREE);
@@ -299,10 +310,7 @@ fn left_out_majority() -> (Pool, [&'static str; 2]) {
     pool.write("k");
     let images = lost.map(|id| pool.image(id));
 
-    let (mut image, known) = (pool.image(ids[0]), pool.replica(ids[0]).configuration().clone());
-    let mut recovered = known.recovered(founding(&ids[..1]).peers, image.last_index(), Level::REPAIR);
-    recovered.recovery.as_mut().unwrap().left_out = Some(Default::default());
-    image.set_configuration(recovered.encode()).unwrap();
+    let image = recovered_alone(&mut pool, ids[0]);
     pool.replicas.clear();
     pool.add_on(ids[0], None, image);
     pool.pass(1000);

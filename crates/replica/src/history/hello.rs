@@ -74,9 +74,9 @@ impl Account {
         !self.hello.lacks_data && recovery.is_some_and(|recovery| self.log().through == recovery.index)
     }
 
-    /// Whether it serves in a managed cluster that was recovered, and that does not have this server.
+    /// Whether it is in a managed cluster that was recovered, and that does not have this server.
     pub(super) fn leaves_out(&self, number: u64) -> bool {
-        self.hello.serves && self.configuration.is_managed_recovery() && !self.configuration.peers.contains_key(&number)
+        self.configuration.is_managed_recovery() && !self.configuration.peers.contains_key(&number)
     }
 
     /// Describes both histories for the operator.
