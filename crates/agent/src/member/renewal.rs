@@ -15,6 +15,7 @@ use ca::Certificate;
 use cluster::Backoff;
 use cluster::features::member::{Enroll, Enrolled};
 use gossip::serf::consul;
+use gossip::serf::identity::{Identity, Side};
 use gossip::serf::member::MemberStatus;
 use net::blocking::DATA_DIRECTORY;
 use rand::seq::SliceRandom as _;
@@ -308,10 +309,15 @@ fn known_servers(agent: &Agent, grant: &Grant) -> Vec<SocketAddr> {
         servers.extend(address.parse::<SocketAddr>().ok().filter(|address| !servers.contains(address)));
     }
 
-    // Without a leader, its own server would hold the call for seconds.
+    // A server without a leader would hold the call for seconds.
     if server.is_some_and(|server| server.leader().is_none()) {
         servers.sort_by_key(|address| Some(&address.to_string()) == own);
     }
+    let members = agent.lan_view().unwrap_or_default();
+    let out = members.iter().filter(|member| Identity::read(&member.tags).side == Side::Out);
+    let out: Vec<_> = out.filter_map(consul::server).map(|server| server.address).collect();
+
+    servers.sort_by_key(|address| out.contains(address));
     servers
 }
 

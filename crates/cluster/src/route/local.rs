@@ -133,8 +133,8 @@ impl LocalServer {
     }
 
     pub(crate) fn view(&self) -> View<'static> {
-        // An expelled server gives all calls back at once.
-        if self.withholds_state() {
+        // A server that is expelled or left out gives all calls back at once.
+        if self.withholds_state() || !self.has_caught_up() && self.position().borrow().identity.is_left_out {
             return View::Expelled;
         }
 

@@ -604,8 +604,10 @@ impl Founder {
     #[track_caller]
     fn assert_kept_out(&self, host: &Host, agent: &Agent) {
         host.home.logged("this server follows the history of");
+        wait_until("it knows", || self.get(agent, "/v1/status/ready").text().contains("left this server out"));
+        // The leader asks such a server each second, and would then add it.
+        std::thread::sleep(Duration::from_secs(3));
 
-        // Each waits for a leader for seconds, which is time enough to add the server.
         for path in ["/v1/kv/secret", "/v1/kv/secret?stale"] {
             let answer = self.get(agent, path);
             assert!(answer.code == 500 && answer.text().contains("-node=s2 -replace"), "{path}: {}", answer.text());
@@ -659,12 +661,16 @@ fn a_server_that_a_recovery_has_left_out_returns_with_an_invitation() {
     agent.crash();
     let copy = founder.copy_data();
     let founder = founder.recover_from(&copy);
+    lost.home.write("etc/patient.hcl", r#"performance { rpc_hold_timeout = "10m" }"#);
 
     let agent = lost.start();
     founder.assert_kept_out(&lost, &agent);
     assert!(founder.get(&founder.agent, "/v1/operator/doctor").text().contains("server_left_out"));
     assert_eq!(founder.get(&founder.agent, "/v1/health/node/s2").json()[0]["Status"], "critical");
     assert_refused(lost.set_up("join", &[&founder.invite(&["-server"])]), "has left out the server");
+
+    let said = founder.order(&["cluster", "rotate", "-wait=20s"]).unwrap();
+    assert!(said.contains("gossip key is replaced"), "{said}");
 
     lost.set_up("join", &[&founder.invite(&["-server", "-node=s2", "-replace"])]).unwrap();
     founder.await_healthy_voters(&founder.agent, 2);
