@@ -56,6 +56,10 @@ fn status(invocation: &mut Invocation<'_>) -> Exit {
     let rows = status.members.iter().chain(&status.expelled).map(|member| row(member, &names));
     invocation.io.say(table(["Node", "ID", "Role", "Group", "Status", "Keys", "Certificate ends"], rows));
     say_left_out(invocation, &status);
+    if status.members.iter().any(|member| member.running && member.outside_raft && !member.left_out) {
+        let name = &invocation.program.name;
+        invocation.io.say(format_args!("\nIf a server stays \"not in Raft\", `{name} doctor` says why."));
+    }
     invocation.io.say(match status {
         Status { managed: false, .. } => {
             "\nThis cluster was set up by hand, so only expelled hosts are listed.".to_owned()
@@ -92,6 +96,7 @@ fn row(member: &MemberStatus, names: &BTreeSet<String>) -> [String; 7] {
         MemberStatus { expelled_at: Some(_), .. } => ("expelled", ""),
         MemberStatus { left_out: true, .. } => ("left out", ""),
         MemberStatus { unconfirmed: true, .. } => ("unknown", keys),
+        MemberStatus { running: true, outside_raft: true, .. } => ("not in Raft", keys),
         MemberStatus { running: true, .. } => ("running", keys),
         _ => ("off", keys),
     };

@@ -679,6 +679,25 @@ fn a_server_that_a_recovery_has_left_out_returns_with_an_invitation() {
 }
 
 #[test]
+fn status_shows_an_invited_server_that_stays_apart_because_of_its_writes() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let (lost, agent) = founder.add("s2", &["-server"]);
+    founder.await_healthy_voters(&founder.agent, 2);
+    let copy = founder.copy_data();
+    founder.order(&["kv", "put", "missed", "1"]).unwrap();
+    agent.crash();
+    let founder = founder.recover_from(&copy);
+
+    lost.set_up("join", &[&founder.invite(&["-server", "-node=s2", "-replace"])]).unwrap();
+    let _agent = lost.start();
+    founder.host.home.logged("histories_differ");
+    founder.await_current(&founder.agent, "s2");
+
+    let status = founder.order(&["cluster", "status"]).unwrap();
+    assert!(status.lines().any(|line| line.starts_with("s2") && line.contains("not in Raft")), "{status}");
+}
+
+#[test]
 fn of_two_servers_that_are_each_recovered_alone_one_says_that_it_is_left_out() {
     let founder = Founder::new(Host::new("s1"), &[]);
     let (second, other) = founder.add("s2", &["-server"]);

@@ -36,6 +36,8 @@ pub struct MemberStatus {
     pub unconfirmed: bool,
     /// A recovery has left this server out, so it needs an invitation. Raft's configuration has that, not the state.
     pub left_out: bool,
+    /// It is a server that Raft's configuration lacks, such as one with another history.
+    pub outside_raft: bool,
     /// Whether it has confirmed the current keys.
     pub current: bool,
     /// It cannot store its keys, so it would start with older ones. The asked agent sets it, from gossip.
@@ -99,6 +101,7 @@ impl State {
             running,
             unconfirmed: false,
             left_out: false,
+            outside_raft: false,
             current: authority.is_some_and(|authority| authority.generation == member.generation),
             unsaved: false,
             certificate_expires: authority.map(|_| GoTime::from_unix(member.expires, 0)),

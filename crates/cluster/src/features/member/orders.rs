@@ -34,7 +34,9 @@ impl Endpoint for ClusterStatus {
         let mut status = state.member_status(&**may, now());
 
         let left_out = left_out(server, &state);
-        for member in &mut status.members {
+        let peers = server.raft_configuration();
+        for member in status.members.iter_mut().filter(|member| member.server) {
+            member.outside_raft = !peers.iter().any(|peer| peer.id.eq_ignore_ascii_case(&member.id));
             member.left_out = left_out.iter().any(|other| other.node_id == member.id);
         }
         Ok(status)
