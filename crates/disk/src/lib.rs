@@ -58,7 +58,7 @@ pub use crate::discarded::{Discarded, list_discarded};
 use crate::files::RealFiles;
 pub use crate::import_note::ImportNote;
 use crate::log::DiskLog;
-pub use crate::set_aside::{copy_set_aside, is_set_aside};
+pub use crate::set_aside::{copy_set_aside, find_log};
 pub use crate::snapshot::{prune_snapshots, write_snapshot};
 
 /// Opens the store of a server, creating it if necessary. Damaged files are no error: see [`LogStore::loss`].

@@ -2,7 +2,7 @@
 //!
 //! Invariants: the directory is not changed or locked, so its server may run.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use replica::{Configuration, StoreError};
@@ -13,14 +13,30 @@ use crate::{broken, configuration, private, raft_dir};
 /// The files of a snapshot are this far below `snapshots`.
 const DEPTH_MAX: usize = 2;
 
-/// Whether this directory has a log that is out of use. A data directory has `raft`, and that has `lock`.
+/// The directory with a log of Curule: this one, or its `raft` if it is a data directory.
 #[must_use]
-pub fn is_set_aside(dir: &Path) -> bool {
-    dir.join("log").is_dir() && !raft_dir(dir).exists() && !dir.join("lock").exists()
+pub fn find_log(dir: &Path) -> Option<PathBuf> {
+    [raft_dir(dir), dir.to_owned()].into_iter().find(|dir| dir.join("log").is_dir())
+}
+
+/// Keeps a server from starting on these files. Only `raft` has a lock.
+fn hold(dir: &Path) -> Result<Option<fs::File>, StoreError> {
+    let path = dir.join("lock");
+    let file = match fs::File::open(&path) {
+        Ok(file) => file,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(broken(&path, "cannot open", &error)),
+    };
+
+    let in_use = |error| StoreError::Broken(format!("stop the server first ({} is locked: {error})", path.display()));
+    file.try_lock_shared().map_err(in_use)?;
+    Ok(Some(file))
 }
 
 /// Copies the log and the snapshots into an empty data directory. Returns their configuration, if it can be read.
 pub fn copy_set_aside(dir: &Path, data_dir: &Path) -> Result<Option<Configuration>, StoreError> {
+    let _held = hold(dir)?;
+
     for part in PARTS {
         let path = dir.join(part);
         let failed = |error| broken(&path, "cannot copy", &error);

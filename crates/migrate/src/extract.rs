@@ -1,4 +1,4 @@
-//! `snapshot extract`: the state of a stopped Consul server or of files that were set aside, as an archive. Works
+//! `snapshot extract`: the state of a stopped server or of files that were set aside, as an archive. Works
 //! without an agent. A Curule extension.
 //!
 //! Invariants: the archive is renamed to its final name only when it is complete and verified.
@@ -17,8 +17,8 @@ pub(super) const EXTRACT: Command = Command {
     shape: "[options] DATA_DIR FILE",
     about: "Reads the newest snapshot and the log after it from the data directory of a Consul server\nthat does not run, \
             and writes them to a file for `snapshot restore`. The directory is only\nread. Of several servers, take the \
-            one with the highest index.\n\nDATA_DIR may also be a directory `raft/set-aside*` of a Curule server, \
-            which may be running.",
+            one with the highest index.\n\nDATA_DIR may also be that of a stopped Curule server, or a directory \
+            `raft/set-aside*` of one\nthat may be running.",
     flags: &[],
     run: Some(extract),
 };
@@ -62,11 +62,13 @@ fn write_until_interrupted(data_dir: String, path: String) -> Result<Extracted, 
         let file = platform::files::with_mode(FILE_MODE).write(true).create(true).truncate(true).open(&path);
         let file = file.map_err(|error| opening(&path, &error))?;
 
-        let copy = disk::is_set_aside(Path::new(&data_dir)).then(tempfile::tempdir).transpose();
+        let own_log = disk::find_log(Path::new(&data_dir));
+        let copy = own_log.is_some().then(tempfile::tempdir).transpose();
         let copy = copy.map_err(|error| format!("cannot create a temporary directory: {error}"))?;
         let room = copy.as_ref().map(|copy| copy.path().to_owned());
 
-        let writing = tokio::task::spawn_blocking(move || write(Path::new(&data_dir), room.as_deref(), file, &path));
+        let dir = own_log.unwrap_or(data_dir.into());
+        let writing = tokio::task::spawn_blocking(move || write(&dir, room.as_deref(), file, &path));
         tokio::select! {
             written = writing => written.map_err(|error| error.to_string())?,
             _ = interrupted => Err("Interrupted; nothing was saved".to_owned()),
@@ -76,7 +78,7 @@ fn write_until_interrupted(data_dir: String, path: String) -> Result<Extracted, 
     result
 }
 
-/// Files that were set aside need `room` for a copy.
+/// Curule's files need `room` for a copy.
 fn write(data_dir: &Path, room: Option<&Path>, file: File, path: &str) -> Result<Extracted, String> {
     let mut out = BufWriter::new(file);
     let extracted = match room {

@@ -1,4 +1,4 @@
-//! Makes an archive of the files that a repair has set aside.
+//! Makes an archive of the files that a repair has set aside, or of those of a stopped server.
 //!
 //! Invariants: the replay runs on a temporary copy. Every entry counts as committed, because the server may not have
 //! learned that a write was acknowledged.
