@@ -536,6 +536,14 @@ pub(crate) const EXPELLED: Kind = Kind {
     is_logged_elsewhere: true,
 };
 
+pub(crate) const EXPELLED_WITH_WRITES: Kind = Kind {
+    summary: "This server was expelled, and has writes that the cluster lacks",
+    remedy: "Stop its agent, and save them with `snapshot extract DATA_DIR discarded.snap`. Keep the data directory \
+             until you have restored what you need.",
+    manual: "docs/operate/disks.md#discarded-entries",
+    ..EXPELLED
+};
+
 pub(crate) const SERVER_LEFT_OUT: Kind = Kind {
     code: "server_left_out",
     severity: Warning,

@@ -15,4 +15,4 @@ mod rules;
 mod tests;
 
 pub use crate::report::{Finding, LastBackup, Report, Status, Unchecked};
-pub use crate::rules::{examine, expelled, left_out};
+pub use crate::rules::{Exclusion, examine, excluded};

@@ -124,6 +124,12 @@ impl Configuration {
         self.recovery.as_ref()?.left_out.as_ref()
     }
 
+    /// Whether the log of another history has a client's write that this one lacks.
+    #[must_use]
+    pub fn lacks_writes_of(&self, other: &Configuration) -> bool {
+        self.cluster != other.cluster && other.lineage.has_writes_beyond(&self.lineage)
+    }
+
     /// The id that the cluster had before any recovery.
     #[must_use]
     pub fn origin(&self) -> u64 {

@@ -44,6 +44,7 @@ mod upkeep;
 mod watch;
 mod watchdog;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -242,6 +243,8 @@ pub(crate) struct Shared {
     /// The replica's thread is blocked, and other servers go on without it.
     is_out: AtomicBool,
     is_withheld: AtomicBool,
+    /// The names of expelled servers with writes that this cluster lacks, and when each has last said so.
+    stranded: Mutex<BTreeMap<String, Moment>>,
     /// Rises when a turn begins, and when it ends.
     turn_edges: AtomicU64,
     /// Cancelled when the replica has stopped for good.
@@ -310,6 +313,10 @@ pub(crate) enum Request {
     DiscardHistory {
         follow: String,
         answer: oneshot::Sender<Result<(), Error>>,
+    },
+    /// See [`Replica::stored_history`]. An expelled server answers too.
+    StoredHistory {
+        answer: oneshot::Sender<Option<Configuration>>,
     },
     /// A server that answers no hello is a member of this cluster.
     OlderServer {
@@ -501,6 +508,7 @@ impl Server {
             continuity: continuity::Continuity::default(),
             is_out: AtomicBool::new(false),
             is_withheld: AtomicBool::new(false),
+            stranded: Mutex::default(),
             turn_edges: AtomicU64::new(0),
             has_failed: CancellationToken::new(),
             state_bytes: AtomicU64::new(0),

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Write as _};
 use std::path::Path;
+use std::sync::Arc;
 
 use replica::{Configuration, LogStore, NoProbe, PEERS_MAX, Peer, Replica, Settings, Unconnected, codec, number_of};
 use serde::Deserialize;
@@ -82,6 +83,25 @@ impl Server {
         let (answer, done) = tokio::sync::oneshot::channel();
         self.inbox.send(Request::DiscardHistory { follow: follow.to_owned(), answer })?;
         self.await_answer(done).await?
+    }
+
+    /// Describes this server's log for [`Server::note_expelled_history`].
+    pub async fn stored_history(&self) -> Option<Vec<u8>> {
+        let (answer, told) = tokio::sync::oneshot::channel();
+        self.inbox.send(Request::StoredHistory { answer }).ok()?;
+        Some(told.await.ok()??.encode())
+    }
+
+    /// Returns whether an expelled server has writes that this cluster lacks. That is a trouble while it keeps saying so.
+    #[must_use]
+    pub fn note_expelled_history(&self, name: &str, history: &[u8]) -> bool {
+        let own = Arc::clone(&self.shared.position.borrow());
+        let has_writes = Configuration::decode(history).is_some_and(|other| own.configuration.lacks_writes_of(&other));
+
+        if has_writes {
+            self.shared.stranded.lock().insert(name.to_owned(), now());
+        }
+        has_writes
     }
 }
 

@@ -38,7 +38,7 @@ const SNAPSHOT_POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub(crate) struct ReplicaLoop {
     /// `None` after a fatal error or an expulsion: see [`ReplicaLoop::halt`].
     replica: Option<Replica>,
-    /// The replica of an expelled server. It only keeps the data directory locked.
+    /// The replica of an expelled server. It keeps the data directory locked, and can describe its log.
     expelled: Option<Replica>,
     shared: Arc<Shared>,
     writers: HashMap<u64, oneshot::Sender<Result<Outcome, Error>>>,
@@ -164,6 +164,9 @@ impl ReplicaLoop {
             Request::DiscardHistory { follow, answer } => {
                 let replica = self.replica.as_mut().ok_or(replica::Error::NotLeader);
                 let _ = answer.send(replica.and_then(|replica| replica.discard_history(&follow, at)).map_err(failed));
+            }
+            Request::StoredHistory { answer } => {
+                let _ = answer.send(self.replica.as_mut().or(self.expelled.as_mut()).map(Replica::stored_history));
             }
             Request::OlderServer { peer, cluster } => {
                 if let Some(Err(error)) =

@@ -16,8 +16,8 @@ use std::time::Duration;
 use acl::{Authorizer, Need, Resource, Secret};
 use cluster::serve::Call;
 use cluster::{Cluster, Error, MethodSpec};
-use doctor::Report;
 use doctor::facts::{Client, Facts};
+use doctor::{Exclusion, Report};
 use gossip::serf::consul;
 use gossip::serf::member::{Member, MemberStatus};
 use state::Level;
@@ -96,8 +96,12 @@ impl Agent {
 
     /// To a host that is expelled or left out, the whole cluster seems to be down. The remedies for that would be wrong.
     fn exclusion_report(&self) -> Option<Report> {
-        let report = if self.exclusion()? == Refusal::Expelled { doctor::expelled } else { doctor::left_out };
-        Some(report(&self.settings().datacenter, &self.settings().node_name))
+        let exclusion = match self.exclusion()? {
+            Refusal::LeftOut(_) => Exclusion::LeftOut,
+            Refusal::ExpelledWithWrites => Exclusion::ExpelledWithWrites,
+            _ => Exclusion::Expelled,
+        };
+        Some(doctor::excluded(&self.settings().datacenter, &self.settings().node_name, exclusion))
     }
 
     async fn examine(&self, depth: Depth, may: &Arc<dyn Authorizer>) -> Report {

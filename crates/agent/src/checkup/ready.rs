@@ -25,8 +25,8 @@ impl Agent {
             return Err("this agent is leaving");
         }
         match self.exclusion() {
-            Some(Refusal::Expelled) => return Err("this host was expelled"),
-            Some(_) => return Err("a recovery has left this server out"),
+            Some(Refusal::LeftOut(_)) => return Err("a recovery has left this server out"),
+            Some(_) => return Err("this host was expelled"),
             None => {}
         }
         if let Some(server) = self.cluster().answering_server() {

@@ -2,11 +2,14 @@
 //!
 //! Invariants: an inquiry trusts only servers whose keys are known. One that cannot be reached changes nothing.
 
+use std::collections::BTreeSet;
 use std::future::{pending, ready};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bytes::Bytes;
 use cluster::LocalServer;
 use cluster::features::member::{Enroll, Enrolled};
 use futures_util::StreamExt as _;
@@ -20,6 +23,7 @@ use super::{Membership, Stored, ask};
 use crate::Agent;
 
 const INQUIRY_INTERVAL: Duration = Duration::from_secs(5);
+const REPORT_INTERVAL: Duration = Duration::from_secs(15);
 /// A server without a leader holds the call for seconds.
 const INQUIRY_WAIT: Duration = Duration::from_secs(10);
 
@@ -31,24 +35,53 @@ impl Membership {
         let Some(server) = agent.cluster().server() else { return pending().await };
 
         loop {
-            let stored = self.stored();
-            let listed = stored.grant.servers.iter().map(|other| &other.addresses.rpc);
-            let others = listed.filter(|other| **other != server.config().address);
-            let others = others.filter_map(|other| other.parse().ok()).collect();
-            let asked = to_ask(others, &live_servers(agent), server.leader().is_some());
-
-            let inquiries: FuturesUnordered<_> =
-                asked.into_iter().map(|other| self.is_expelled_at(other, server)).collect();
-            if inquiries.any(ready).await {
+            let asked = to_ask(self.other_servers(server), &live_servers(agent), server.leader().is_some());
+            if self.inquire(asked, server, &Bytes::new()).await.is_some() {
                 return self.note_expulsion();
             }
             sleep(INQUIRY_INTERVAL).await;
         }
     }
 
-    async fn is_expelled_at(&self, address: SocketAddr, own: &LocalServer) -> bool {
+    /// On an expelled server: tells the cluster about its log, for as long as that has writes which the cluster lacks.
+    /// `seen` has the servers that gossip saw last.
+    async fn report_writes(&self, server: &LocalServer, seen: Vec<SocketAddr>) {
+        let Some(history) = server.stored_history().await.map(Bytes::from) else { return };
+        let others: BTreeSet<_> = self.other_servers(server).into_iter().chain(seen).collect();
+
+        loop {
+            match self.inquire(others.iter().copied(), server, &history).await {
+                Some(Refusal::Expelled) => return,
+                Some(refusal) if !self.has_stranded_writes.swap(true, Ordering::Relaxed) => {
+                    tracing::error!(target: LOG, "{refusal}");
+                }
+                _ => {}
+            }
+            sleep(REPORT_INTERVAL).await;
+        }
+    }
+
+    fn other_servers(&self, own: &LocalServer) -> Vec<SocketAddr> {
         let stored = self.stored();
-        let request = Enroll { is_inquiry: true, ..self.renewal_request(&stored) };
+        let listed = stored.grant.servers.iter().map(|other| &other.addresses.rpc);
+        listed.filter(|other| **other != own.config().address).filter_map(|other| other.parse().ok()).collect()
+    }
+
+    /// The first answer which says that this host was expelled.
+    async fn inquire(
+        &self,
+        servers: impl IntoIterator<Item = SocketAddr>,
+        own: &LocalServer,
+        history: &Bytes,
+    ) -> Option<Refusal> {
+        let inquiries: FuturesUnordered<_> =
+            servers.into_iter().map(|other| self.expulsion_at(other, own, history.clone())).collect();
+        inquiries.filter_map(ready).next().await
+    }
+
+    async fn expulsion_at(&self, address: SocketAddr, own: &LocalServer, history: Bytes) -> Option<Refusal> {
+        let stored = self.stored();
+        let request = Enroll { is_inquiry: true, history, ..self.renewal_request(&stored) };
 
         // A certificate is not enough. A backup may have been restored at that address by mistake.
         let state = own.state();
@@ -59,8 +92,10 @@ impl Membership {
             _ => Listing::Expelled,
         });
 
-        let answer = timeout(INQUIRY_WAIT, ask(&[address], &tls, self.host.source, &request)).await;
-        matches!(answer, Ok(Ok(Enrolled::Refused(Refusal::Expelled))))
+        match timeout(INQUIRY_WAIT, ask(&[address], &tls, self.host.source, &request)).await {
+            Ok(Ok(Enrolled::Refused(refusal @ (Refusal::Expelled | Refusal::ExpelledWithWrites)))) => Some(refusal),
+            _ => None,
+        }
     }
 
     pub(super) fn note_expulsion(&self) {
@@ -71,6 +106,7 @@ impl Membership {
     /// its name. It sends no leave, which others would apply to that successor.
     pub(super) async fn withdraw(&self, agent: &Agent) {
         tracing::error!(target: LOG, "{}", Refusal::Expelled);
+        let seen = live_servers(agent);
         agent.stop_gossip();
 
         if let Some(server) = agent.cluster().server() {
@@ -81,6 +117,13 @@ impl Membership {
             agent.shared.servers_changed.notify_one();
         }
         self.store(agent, self.stored()).await;
+
+        if let Some(server) = agent.cluster().server() {
+            tokio::select! {
+                () = self.report_writes(server, seen) => {}
+                () = agent.stopped() => {}
+            }
+        }
     }
 }
 

@@ -10,7 +10,7 @@ mod renewal;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use acl::Secret;
@@ -87,6 +87,8 @@ pub struct Membership {
     fault: Mutex<Option<(String, Instant)>>,
     /// Why the current grant is not on the disk.
     unsaved: Mutex<Option<String>>,
+    /// This server was expelled, and the leader has said that it lacks some of its writes.
+    has_stranded_writes: AtomicBool,
 }
 
 impl Membership {
@@ -109,6 +111,7 @@ impl Membership {
             woken: Notify::new(),
             fault: Mutex::default(),
             unsaved: Mutex::default(),
+            has_stranded_writes: AtomicBool::new(false),
         })
     }
 
@@ -170,9 +173,14 @@ impl Agent {
     /// Why the cluster serves this host no more, if this host knows it.
     #[must_use]
     pub fn exclusion(&self) -> Option<Refusal> {
-        if self.is_expelled() {
+        let own = self.shared.membership.get()?;
+        if own.has_stranded_writes.load(Ordering::Relaxed) {
+            return Some(Refusal::ExpelledWithWrites);
+        }
+        if own.is_expelled() {
             return Some(Refusal::Expelled);
         }
+
         let is_left_out = self.cluster().server()?.position().borrow().identity.is_left_out;
         is_left_out.then(|| Refusal::LeftOut(self.settings().node_name.clone()))
     }

@@ -785,6 +785,7 @@ fn a_server_that_knows_of_its_expulsion_makes_no_majority_with_one_that_does_not
     }
     unaware.get("/v1/status/leader").expect(200, "\"\"");
     assert_eq!(role(&informed), "Follower");
+    assert!(!first.home.log().contains("has writes that the cluster lacks"));
 }
 
 #[test]
@@ -808,6 +809,29 @@ fn a_lost_majority_learns_of_its_expulsion_although_it_has_elected_a_leader() {
             assert!(answer.code >= 500 && answer.text().contains("was expelled"), "{path}: {}", answer.text());
         }
     }
+}
+
+#[test]
+fn the_writes_of_an_expelled_majority_are_reported_and_can_be_saved() {
+    let (host, lost, token) = expelled_majority();
+    let returned = lost.each_ref().map(Host::start);
+    let write = |agent: &Process| agent.put("/v1/kv/precious", "1").header("X-Consul-Token", &token).send().code == 200;
+    wait_until("they have a leader", || returned.iter().all(write));
+
+    let founder = Founder { agent: host.start(), host, token };
+    let reports = |agent: &Agent, text: &str| founder.get(agent, "/v1/operator/doctor").text().contains(text);
+    wait_until("the cluster reports it", || reports(&founder.agent, "the expelled server s2 has writes"));
+    wait_until("the server reports it", || reports(&returned[0], "snapshot extract"));
+
+    let data = lost[0].home.data_dir();
+    let archive = lost[0].home.path().join("discarded.snap");
+    let extract = || curule(&["snapshot", "extract", &data.to_string_lossy(), &archive.to_string_lossy()]);
+    assert_refused(extract(), "stop the server first");
+
+    returned.into_iter().for_each(Process::crash);
+    extract().unwrap();
+    founder.order(&["snapshot", "restore", &archive.to_string_lossy()]).unwrap();
+    assert_eq!(founder.get(&founder.agent, "/v1/kv/precious?raw").text(), "1");
 }
 
 #[test]

@@ -13,23 +13,29 @@ use std::cmp::Reverse;
 use wire::duration::GoDuration;
 
 use crate::facts::{AgentFacts, Answer, Contact, Facts, Server, ServerFacts};
-use crate::kinds::{EXPELLED, Kind, SERVER_LEFT_OUT};
+use crate::kinds::{EXPELLED, EXPELLED_WITH_WRITES, Kind, SERVER_LEFT_OUT};
 use crate::{Finding, Report, Status, Unchecked};
 
-/// The report of a host that knows that it was expelled.
-#[must_use]
-pub fn expelled(datacenter: &str, node: &str) -> Report {
-    let mut report = Report { datacenter: datacenter.to_owned(), node: node.to_owned(), ..Report::default() };
-    report.add(&EXPELLED, node, "the leader refuses its key");
-    Report { status: EXPELLED.severity, ..report }
+/// Why the cluster does not serve a host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Exclusion {
+    Expelled,
+    ExpelledWithWrites,
+    LeftOut,
 }
 
-/// The report of a server that knows that a recovery has left it out. It serves nothing.
+/// The report of a host that knows that the cluster does not serve it.
 #[must_use]
-pub fn left_out(datacenter: &str, node: &str) -> Report {
+pub fn excluded(datacenter: &str, node: &str, exclusion: Exclusion) -> Report {
+    let (kind, cause) = match exclusion {
+        Exclusion::Expelled => (&EXPELLED, "the leader refuses its key"),
+        Exclusion::ExpelledWithWrites => (&EXPELLED_WITH_WRITES, "it was not among the survivors of a recovery"),
+        Exclusion::LeftOut => (&SERVER_LEFT_OUT, histories::LEFT_OUT),
+    };
+
     let mut report = Report { datacenter: datacenter.to_owned(), node: node.to_owned(), ..Report::default() };
-    report.add(&SERVER_LEFT_OUT, node, histories::LEFT_OUT);
-    Report { status: SERVER_LEFT_OUT.severity, ..report }
+    report.add(kind, node, cause);
+    Report { status: kind.severity, ..report }
 }
 
 /// Applies all rules.

@@ -172,6 +172,11 @@ impl Replica {
         described.map(|(peer, rival)| (peer.clone(), rival.description.clone())).collect()
     }
 
+    /// The configuration, with the lineage of all stored entries.
+    pub fn stored_history(&mut self) -> Configuration {
+        Configuration { lineage: self.stored_lineage(), ..self.configuration().clone() }
+    }
+
     /// The operator's order to give up this history, for that of the server with this RPC address.
     pub fn discard_history(&mut self, follow: &str, now: Moment) -> Result<(), Error> {
         if self.histories.departure.is_some() {

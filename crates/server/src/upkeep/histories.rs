@@ -5,9 +5,11 @@
 use disk::{Activity, Discarded};
 use replica::Replica;
 
-use crate::{Shared, TroubleKind};
+use crate::{Shared, TroubleKind, now};
 
 const DISCARD: &str = "curule operator raft discard-history";
+/// An expelled server repeats its report more often than this, until it is stopped.
+const STRANDED_NS: i64 = 60_000_000_000;
 
 pub(super) fn report_rivals(replica: &Replica, shared: &Shared) {
     let own = &shared.config.address;
@@ -31,6 +33,19 @@ pub(super) fn report_discarded(activity: &Activity, shared: &Shared) {
         let path = path.display();
         format!("{path}: {description}. Save its data with `curule snapshot extract {path} discarded.snap`")
     };
-    let causes: Vec<String> = found.into_iter().map(describe).collect();
+    let causes: Vec<String> = found.into_iter().map(describe).chain(stranded_writes(shared)).collect();
     shared.troubles.set(TroubleKind::EntriesDiscarded, (!causes.is_empty()).then(|| causes.join(". ")));
+}
+
+fn stranded_writes(shared: &Shared) -> Vec<String> {
+    let mut stranded = shared.stranded.lock();
+    stranded.retain(|_, told_at| now().since_ns(*told_at) < STRANDED_NS);
+
+    let describe = |name| {
+        format!(
+            "the expelled server {name} has writes that this cluster lacks. Stop it, and save them there with \
+             `curule snapshot extract DATA_DIR discarded.snap`"
+        )
+    };
+    stranded.keys().map(describe).collect()
 }

@@ -28,6 +28,8 @@ pub struct Applicant {
 pub enum Refusal {
     NotAMember,
     Expelled,
+    /// Only for a server that has sent its history.
+    ExpelledWithWrites,
     UnknownInvitation,
     Revoked,
     Used,
@@ -50,6 +52,10 @@ impl fmt::Display for Refusal {
             Refusal::Expelled => {
                 f.write_str("this host was expelled. It needs an empty data directory and a new invitation")
             }
+            Refusal::ExpelledWithWrites => f.write_str(
+                "this host was expelled, and has writes that the cluster lacks. Stop it, and save them with \
+                 `curule snapshot extract DATA_DIR discarded.snap`",
+            ),
             Refusal::UnknownInvitation => f.write_str("the cluster does not know this invitation"),
             Refusal::Revoked => f.write_str("the invitation was revoked. Expelling its group or any server does that"),
             Refusal::Used => f.write_str("the invitation was used already"),

@@ -32,6 +32,8 @@ pub struct Enroll {
     pub voucher: Option<Voucher>,
     /// Only asks whether the host is still a member. An older server renews its certificate instead.
     pub is_inquiry: bool,
+    /// From a server that knows of its expulsion: [`server::Server::stored_history`]. An older leader ignores it.
+    pub history: Bytes,
     /// The server that has the host's connection sets these two.
     pub certificate: Bytes,
     #[serde(with = "acl::secret::exposed")]
@@ -85,6 +87,11 @@ impl Endpoint for Enroll {
         }
         let shown = Certificate::from_der(&self.certificate)?;
         let key = key_id(&shown.key_digest());
+
+        let expelled = state.expelled_members().find(|gone| gone.is_server && gone.key == key);
+        if expelled.is_some_and(|gone| server.note_expelled_history(&gone.name, &self.history)) {
+            return Ok(Enrolled::Refused(Refusal::ExpelledWithWrites));
+        }
 
         let listed = state.member(&key);
         let shown_invitation =
