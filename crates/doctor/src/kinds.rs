@@ -168,9 +168,9 @@ pub(crate) const HISTORIES_DIFFER: Kind = Kind {
 const ENTRIES_DISCARDED: Kind = Kind {
     code: "entries_discarded",
     severity: Critical,
-    summary: "A server has set aside writes that the cluster may lack",
+    summary: "A server has writes that the cluster may lack",
     remedy: "Make an archive with snapshot extract, compare it with snapshot diff, and restore what you need. Then \
-             move that directory out of raft, or delete it.",
+             move a set-aside directory out of raft, or delete it.",
     manual: "docs/operate/disks.md#discarded-entries",
     is_logged_elsewhere: true,
 };

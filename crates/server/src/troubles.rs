@@ -86,9 +86,7 @@ impl TroubleKind {
             TroubleKind::QuotaNear => ("quota_near", "the state is close to its quota"),
             TroubleKind::QuotaReached => ("quota_reached", "the state has reached its quota: refusing new data"),
             TroubleKind::HistoriesDiffer => ("histories_differ", "a server has another history: the two stay apart"),
-            TroubleKind::EntriesDiscarded => {
-                ("entries_discarded", "this server has set aside writes that the cluster may lack")
-            }
+            TroubleKind::EntriesDiscarded => ("entries_discarded", "a server has writes that the cluster may lack"),
         }
     }
 }

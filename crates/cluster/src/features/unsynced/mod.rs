@@ -23,6 +23,7 @@ use tokio::time::Instant;
 use self::inquiry::Inquiry;
 pub use self::message::{Answer, Message, OwnInstances, Question};
 use crate::LocalServer;
+use crate::features::member::left_out;
 
 /// How many agents `doctor` names.
 const NAMES_MAX: usize = 10;
@@ -57,8 +58,13 @@ impl Unsynced {
     }
 
     pub(crate) fn unsynced_agents(&self, may: &dyn Authorizer) -> UnsyncedAgents {
+        // These have a finding of their own.
+        let state = self.server.state();
+        let left_out = left_out(&self.server, &state);
+        let is_left_out = |node: &str| left_out.iter().any(|server| server.is_called(node));
+
         let inquiry = self.inquiry.lock();
-        let all: Vec<_> = inquiry.lagging(Instant::now()).collect();
+        let all: Vec<_> = inquiry.lagging(Instant::now()).filter(|node| !is_left_out(node)).collect();
 
         let visible = all.iter().filter(|node| may.allows(Need::read(Resource::Node(node))));
         UnsyncedAgents { count: all.len(), names: visible.take(NAMES_MAX).map(|node| (*node).to_owned()).collect() }
