@@ -1,6 +1,6 @@
 //! Reads a directory that a repair has set aside, wherever the operator has moved it.
 //!
-//! Invariants: the directory is not changed or locked, so its server may run.
+//! Invariants: the directory is not changed. Its server may run, unless it is `raft` itself.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -16,7 +16,8 @@ const DEPTH_MAX: usize = 2;
 /// The directory with a log of Curule: this one, or its `raft` if it is a data directory.
 #[must_use]
 pub fn find_log(dir: &Path) -> Option<PathBuf> {
-    [raft_dir(dir), dir.to_owned()].into_iter().find(|dir| dir.join("log").is_dir())
+    let raft = Some(raft_dir(dir)).filter(|raft| raft.exists()).unwrap_or_else(|| dir.to_owned());
+    raft.join("log").is_dir().then_some(raft)
 }
 
 /// Keeps a server from starting on these files. Only `raft` has a lock.
@@ -63,4 +64,21 @@ fn copy(from: &Path, to: &Path, depth: usize) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{find_log, fs};
+
+    #[test]
+    fn an_operators_log_directory_beside_consuls_raft_is_no_raft_log() {
+        let data = tempfile::tempdir().unwrap();
+        let raft = data.path().join("raft");
+        fs::create_dir(data.path().join("log")).unwrap();
+        fs::create_dir(&raft).unwrap();
+        assert_eq!(find_log(data.path()), None);
+
+        fs::create_dir(raft.join("log")).unwrap();
+        assert_eq!([find_log(data.path()), find_log(&raft)], [Some(raft.clone()), Some(raft)]);
+    }
 }
