@@ -48,7 +48,7 @@ const NO_INSTANCE: [&str; 3] = [
 ];
 const ONLY_OWN: [&str; 2] = [
     "But the catalog has no instance of this service, or the token may not see its node.",
-    "The servers have probably refused the registration. This agent's log says why.",
+    "A new one may not be synced yet, so ask again. If the servers have refused it, this agent's log says why.",
 ];
 
 #[derive(Debug, Default, Deserialize)]
