@@ -549,7 +549,8 @@ pub(crate) const SERVER_LEFT_OUT: Kind = Kind {
     severity: Warning,
     summary: "A recovery has left a server out",
     remedy: "If it is gone, or was expelled before, expel it. To let it back in, run `cluster join` there, with an \
-             invitation from `cluster invite -server -node=NAME -replace`.",
+             invitation from `cluster invite -server -node=NAME -replace`. If the survivors are gone, recover with a \
+             peers.json that lacks them.",
     manual: "docs/cluster/clusters.md#recover-from-a-lost-majority",
     is_logged_elsewhere: false,
 };

@@ -1,6 +1,7 @@
 //! Several replicas that are connected by a network in memory; time is virtual.
 
 mod feature_level;
+mod left_out;
 mod reaction;
 mod repair;
 mod repair_steps;

@@ -111,7 +111,7 @@ impl Replica {
         let RaftMessage { mut message, configuration, .. } = parcel;
         let (kind, last) = (message.get_msg_type(), self.node.raft.raft_log.last_index());
         match kind {
-            M::MsgRequestVote | M::MsgRequestPreVote if self.configuration().memory.is_left_out => return,
+            M::MsgRequestVote | M::MsgRequestPreVote if self.abstains() => return,
             // The leader has given up its lease.
             M::MsgRequestVote if message.context == CAMPAIGN_TRANSFER => {}
             M::MsgRequestVote | M::MsgRequestPreVote if now < self.silent_until => return,

@@ -14,7 +14,6 @@ use serde::{Deserialize, Serialize};
 use state::member::Member;
 use state::{Level, State};
 
-use crate::history::Memory;
 use crate::leadership::mix;
 use crate::{Configuration, Peer};
 
@@ -75,7 +74,8 @@ impl Configuration {
     /// the same id. It stays the same if the file changes only addresses, or if some server may be too old to change it.
     #[must_use]
     pub fn recovered(&self, peers: BTreeMap<u64, Peer>, index: u64, level: Level) -> Self {
-        let mut next = Configuration { index, peers, attempt: 0, memory: Memory::default(), ..self.clone() };
+        let memory = self.memory.recovered(&peers);
+        let mut next = Configuration { index, peers, attempt: 0, memory, ..self.clone() };
         next.lineage.truncate(index);
 
         let mut recovery = self.recovery.clone().unwrap_or_default();

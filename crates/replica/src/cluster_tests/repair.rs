@@ -292,63 +292,6 @@ fn second_cluster_at_the_address_of_a_lost_server_is_reported_on_both_sides() {
     assert_eq!(["new", ids[0]].map(|id| pool.replica(id).rivals().len()), [1, 1]);
 }
 
-/// The store of a managed cluster's server, after a `peers.json` that names only it.
-fn recovered_alone(pool: &mut Pool, id: &str) -> Box<MemoryLog> {
-    let mut image = pool.image(id);
-    let known = pool.replica(id).configuration();
-    let mut recovered = known.recovered(founding(&[id]).peers, image.last_index(), Level::REPAIR);
-
-    recovered.recovery.as_mut().unwrap().left_out = Some(Default::default());
-    image.set_configuration(recovered.encode()).unwrap();
-    image
-}
-
-/// A managed cluster is recovered on its leader. The two lost servers have given way to it, and then lost it.
-fn left_out_majority() -> (Pool, [&'static str; 2]) {
-    let (mut pool, ids) = Pool::started(&THREE);
-    let lost = [ids[1], ids[2]];
-    pool.write("k");
-    let images = lost.map(|id| pool.image(id));
-
-    let image = recovered_alone(&mut pool, ids[0]);
-    pool.replicas.clear();
-    pool.add_on(ids[0], None, image);
-    pool.pass(1000);
-
-    for (id, image) in lost.into_iter().zip(images) {
-        pool.add_on(id, None, image);
-    }
-    pool.pass(8000);
-    assert!(lost.iter().all(|id| pool.replica(id).is_departing() && pool.replica(id).identity().is_left_out));
-
-    pool.replicas.remove(&number_of(ids[0]));
-    pool.pass(20_000);
-    (pool, lost)
-}
-
-#[test]
-fn servers_that_wait_for_an_invitation_elect_no_leader_without_the_survivor() {
-    let (mut pool, [first, second]) = left_out_majority();
-    assert!(!pool.replica(first).is_departing() && pool.leaders().is_empty());
-
-    // One restarts, and the other has never met the survivor.
-    let image = pool.image(first);
-    pool.add_on(first, None, image);
-    pool.replica(second).node.mut_store().configuration.memory.is_left_out = false;
-    pool.pass(20_000);
-    assert_eq!((pool.leaders(), pool.replica(first).identity().side), (vec![], crate::Side::Out));
-}
-
-#[test]
-fn servers_that_wait_for_an_invitation_can_be_recovered_themselves() {
-    let (mut pool, lost) = left_out_majority();
-    lost.iter().for_each(|id| pool.recover(id, &lost));
-    pool.pass(5000);
-
-    pool.write("l");
-    assert_eq!(lost.map(|id| (pool.keys(id), pool.replica(id).identity().is_left_out)), [(2, false); 2]);
-}
-
 #[test]
 fn recovered_copy_does_not_displace_its_original() {
     let (mut pool, ids) = Pool::started(&THREE);

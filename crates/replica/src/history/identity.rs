@@ -1,5 +1,6 @@
 //! What a server tells agents about its cluster and its history.
 
+use super::memory::Abstention;
 use super::writes::is_lone;
 use crate::Replica;
 use crate::leadership::mix;
@@ -45,7 +46,8 @@ impl Replica {
         let is_outgrown = larger.iter().any(|other| other.cluster == own.cluster);
         let voters = own.voter_numbers().filter(|_| own.voters() == 1 || is_outgrown);
 
-        let is_left_out = own.memory.is_left_out || self.histories.departure().is_some_and(|own| own.is_left_out);
+        let is_left_out = matches!(own.memory.abstention, Abstention::LeftOut(_))
+            || self.histories.departure().is_some_and(|departure| departure.left_out.is_some());
         let side = if self.histories.stays_out || is_left_out {
             Side::Out
         } else if self.repair.is_some() || !own.votes(self.me) {

@@ -1,11 +1,13 @@
 //! What a server must still know about other histories after a restart. It is stored with raft's configuration.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde::{Deserialize, Serialize};
 
 use super::Departure;
 use super::hello::Account;
 use crate::leadership::mix;
-use crate::{Configuration, LogStore, Moment, Replica, StoreError};
+use crate::{Configuration, LogStore, Moment, Peer, Replica, StoreError};
 
 const STRAYS_MAX: usize = 8;
 
@@ -16,10 +18,27 @@ pub struct Memory {
     strays: Vec<u64>,
     /// Only on the disk, while the files of this history are set aside.
     pub(crate) destination: Option<Destination>,
-    /// This server has given way to a recovered managed cluster, and waits for its invitation. That can take days. If it
-    /// voted meanwhile, the lost servers would serve their old data whenever the survivors restart.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) is_left_out: bool,
+    #[serde(skip_serializing_if = "Abstention::is_over")]
+    pub(crate) abstention: Abstention,
+}
+
+/// Why a server neither votes nor stands for election, although its files are in use. Each case has the survivors of a
+/// managed cluster, whose log has all that this server has. It is never sent to other servers.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Abstention {
+    #[default]
+    None,
+    /// It has given way to them, and waits for an invitation. That can take days. If it voted meanwhile, the lost servers
+    /// would serve their old data whenever the survivors restart.
+    LeftOut(BTreeSet<u64>),
+    /// It has since got a `peers.json` that names them. It must not outvote their writes before it has met one.
+    Awaits(BTreeSet<u64>),
+}
+
+impl Abstention {
+    pub(crate) fn is_over(&self) -> bool {
+        *self == Abstention::None
+    }
 }
 
 /// The history for which a server has given up its own.
@@ -38,6 +57,17 @@ impl Memory {
     #[must_use]
     pub fn last_discarded(&self) -> Option<u64> {
         Some(self.destination?.last_index)
+    }
+
+    /// What still holds after a `peers.json` with these servers.
+    pub(crate) fn recovered(&self, peers: &BTreeMap<u64, Peer>) -> Memory {
+        let (Abstention::LeftOut(survivors) | Abstention::Awaits(survivors)) = &self.abstention else {
+            return Memory::default();
+        };
+
+        let named: BTreeSet<_> = survivors.iter().copied().filter(|number| peers.contains_key(number)).collect();
+        let abstention = if named.is_empty() { Abstention::None } else { Abstention::Awaits(named) };
+        Memory { abstention, ..Memory::default() }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -85,14 +115,33 @@ impl Replica {
         let Some(Destination { cluster, lacks_writes, .. }) = stored.memory.destination else { return stored };
 
         let discarded = lacks_writes.then(|| cause.to_owned());
-        self.histories.departure = Some(Departure { began: now, discarded, is_left_out: false });
+        self.histories.departure = Some(Departure { began: now, discarded, left_out: None });
         Configuration { cluster, ..Configuration::default() }
     }
 
-    /// See [`Memory::is_left_out`].
-    pub(super) fn remember_left_out(&mut self, is_left_out: bool) {
-        if std::mem::replace(&mut self.node.mut_store().configuration.memory.is_left_out, is_left_out) != is_left_out {
+    pub(crate) fn abstains(&self) -> bool {
+        !self.configuration().memory.abstention.is_over()
+    }
+
+    pub(super) fn set_abstention(&mut self, abstention: Abstention) {
+        if self.configuration().memory.abstention != abstention {
+            self.node.mut_store().configuration.memory.abstention = abstention;
             self.save_lineage();
+        }
+    }
+
+    /// Call it after the rule has been applied to the rivals.
+    pub(super) fn end_abstention_if_due(&mut self, now: Moment) {
+        let is_due = match &self.configuration().memory.abstention {
+            Abstention::None => false,
+            // Its own history has gone on without its vote.
+            _ if self.has_leader(now) => true,
+            Abstention::LeftOut(_) => false,
+            Abstention::Awaits(survivors) => survivors.iter().any(|number| self.histories.has_met(*number)),
+        };
+
+        if is_due {
+            self.set_abstention(Abstention::None);
         }
     }
 

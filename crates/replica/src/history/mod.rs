@@ -5,8 +5,8 @@
 //! then repaired like one that has lost its data.
 //!
 //! Invariants: giving up a history changes no file until the other history begins the repair. If that history falls
-//! silent before, or the server restarts, the server is back in its own. If a managed cluster has left it out, it no
-//! longer votes there.
+//! silent before, or the server restarts, the server is back in its own. If a managed cluster has left it out, and it
+//! had nothing to lose, it no longer votes there.
 //!
 //! Not here: the ID of a recovered cluster (`recovery.rs`), and the files that are set aside (`disk`).
 
@@ -29,6 +29,7 @@ pub use self::identity::{Identity, Side};
 pub use self::lineage::Lineage;
 use self::lineage::Tip;
 pub(crate) use self::lineage::epoch_of;
+use self::memory::Abstention;
 pub(crate) use self::memory::Memory;
 use self::rule::{Decision, Footing, Meeting, Reason};
 use crate::leader::{Admission, Status};
@@ -104,8 +105,8 @@ pub(crate) struct Departure {
     began: Moment,
     /// Describes the files, if they may have writes of clients that the new history lacks.
     discarded: Option<String>,
-    /// The other history adds this server only after an invitation.
-    is_left_out: bool,
+    /// The history of the files, if the other one adds this server only after an invitation.
+    left_out: Option<Configuration>,
 }
 
 impl Contact {
@@ -144,6 +145,11 @@ impl Histories {
         self.contacts.get(&number).is_some_and(|contact| contact.rival.is_some())
     }
 
+    /// Whether this server knows the other's history: as a rival's, or as its own.
+    fn has_met(&self, number: u64) -> bool {
+        self.contacts.get(&number).is_some_and(|contact| contact.rival.is_some() || !contact.is_refused)
+    }
+
     pub(crate) fn departure(&self) -> Option<&Departure> {
         self.departure.as_ref()
     }
@@ -172,9 +178,10 @@ impl Replica {
         described.map(|(peer, rival)| (peer.clone(), rival.description.clone())).collect()
     }
 
-    /// The configuration, with the lineage of all stored entries.
+    /// The configuration of this server's files, with the lineage of all their entries.
     pub fn stored_history(&mut self) -> Configuration {
-        Configuration { lineage: self.stored_lineage(), ..self.configuration().clone() }
+        let unused = self.histories.departure().and_then(|departure| departure.left_out.clone());
+        unused.unwrap_or_else(|| Configuration { lineage: self.stored_lineage(), ..self.configuration().clone() })
     }
 
     /// The operator's order to give up this history, for that of the server with this RPC address.
@@ -238,7 +245,7 @@ impl Replica {
     pub(crate) fn holds_back(&self) -> bool {
         let own = self.configuration();
         let is_asking = self.histories.asks_for.is_some() && own.is_sole_voter(self.me);
-        self.histories.stays_out || is_asking || own.memory.is_left_out
+        self.histories.stays_out || is_asking || self.abstains()
     }
 
     /// Whether this cluster may only stand in for one whose servers start later. Agents alone do not make it real.
@@ -260,13 +267,10 @@ impl Replica {
         if self.configuration().lineage.tip().1 != self.histories.saved_epoch {
             self.save_lineage();
         }
-        if self.has_leader(now) {
-            // Its own history has gone on without its vote.
-            self.remember_left_out(false);
-        }
         self.forget_silent_servers(now);
         self.return_if_deserted(now)?;
         self.face_rivals(now)?;
+        self.end_abstention_if_due(now);
         self.greet(now);
         Ok(())
     }
@@ -391,11 +395,13 @@ impl Replica {
         let cause = format!("this server follows the history of {address}, because {}", reason.text());
         let discarded = own.has_writes_beyond(other).then(|| format!("{cause}. At that time, {}", own.contrast(other)));
 
-        let is_left_out = other.leaves_out(self.me);
-        self.remember_left_out(is_left_out);
+        let left_out = other.leaves_out(self.me).then(|| self.stored_history());
+        if left_out.is_some() && reason == Reason::NothingIsLost {
+            self.set_abstention(Abstention::LeftOut(other.configuration.voter_numbers().collect()));
+        }
 
         let store = self.withdraw_store();
-        let departure = Some(Departure { began: now, discarded, is_left_out });
+        let departure = Some(Departure { began: now, discarded, left_out });
         self.histories = Histories { departure, ..Histories::default() };
         self.await_repair(store, other.configuration.clone(), Loss::Proven(cause), now)
     }
@@ -412,7 +418,10 @@ impl Replica {
             last_term: self.node.raft.raft_log.last_term(),
             stored: is_for_rival.then(|| self.stored_lineage()),
         };
-        Account { number: self.me, configuration: self.configuration().clone(), hello }
+
+        let mut configuration = self.configuration().clone();
+        configuration.memory.abstention = Abstention::None;
+        Account { number: self.me, configuration, hello }
     }
 
     fn has_leader(&self, now: Moment) -> bool {

@@ -76,7 +76,8 @@ impl fmt::Display for Refusal {
             Refusal::LeftOut(name) => write!(
                 f,
                 "a recovery has left out the server {name:?}, and may have missed its expulsion. To let it back in, \
-                 run `curule cluster join` there, with an invitation from `curule cluster invite -server -node={name} -replace`"
+                 run `curule cluster join` there, with an invitation from `curule cluster invite -server -node={name} -replace`. \
+                 If the survivors are gone, recover with a peers.json that lacks them"
             ),
         }
     }

@@ -58,13 +58,14 @@ impl Unsynced {
     }
 
     pub(crate) fn unsynced_agents(&self, may: &dyn Authorizer) -> UnsyncedAgents {
-        // These have a finding of their own.
+        // Servers that are left out have a finding of their own, and expelled hosts have no node.
         let state = self.server.state();
         let left_out = left_out(&self.server, &state);
-        let is_left_out = |node: &str| left_out.iter().any(|server| server.is_called(node));
+        let is_member =
+            |node: &&str| state.node_by_name(node).is_some() && !left_out.iter().any(|server| server.is_called(node));
 
         let inquiry = self.inquiry.lock();
-        let all: Vec<_> = inquiry.lagging(Instant::now()).filter(|node| !is_left_out(node)).collect();
+        let all: Vec<_> = inquiry.lagging(Instant::now()).filter(is_member).collect();
 
         let visible = all.iter().filter(|node| may.allows(Need::read(Resource::Node(node))));
         UnsyncedAgents { count: all.len(), names: visible.take(NAMES_MAX).map(|node| (*node).to_owned()).collect() }
