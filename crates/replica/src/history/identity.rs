@@ -46,7 +46,8 @@ impl Replica {
         let is_outgrown = larger.iter().any(|other| other.cluster == own.cluster);
         let voters = own.voter_numbers().filter(|_| own.voters() == 1 || is_outgrown);
 
-        let is_left_out = matches!(own.memory.abstention, Abstention::LeftOut(_))
+        // A server that still stays out may have been invited before its start.
+        let is_left_out = matches!(own.memory.abstention, Abstention::LeftOut(_)) && !self.histories.stays_out
             || self.histories.departure().is_some_and(|departure| departure.left_out.is_some());
         let side = if self.histories.stays_out || is_left_out {
             Side::Out

@@ -36,6 +36,10 @@ pub(crate) enum Abstention {
 }
 
 impl Abstention {
+    pub(super) fn left_out_by(survivor: &Account) -> Self {
+        Abstention::LeftOut(survivor.configuration.voter_numbers().collect())
+    }
+
     pub(crate) fn is_over(&self) -> bool {
         *self == Abstention::None
     }
@@ -127,6 +131,19 @@ impl Replica {
         if self.configuration().memory.abstention != abstention {
             self.node.mut_store().configuration.memory.abstention = abstention;
             self.save_lineage();
+        }
+    }
+
+    /// A server that has just started waits seconds for a leader before it gives way. It may be stopped meanwhile.
+    pub(super) fn abstain_before_giving_way(&mut self, own: &Account) {
+        let will_give_way = |other: &&Account| {
+            let is_successor = other.hello.serves && other.configuration.is_recovered_from(&own.configuration);
+            is_successor && other.leaves_out(own.number) && !own.has_writes_beyond(other)
+        };
+        let survivor = self.histories.rivals().map(|(_, rival)| &rival.account).find(will_give_way);
+
+        if let Some(survivor) = survivor.filter(|_| self.histories.stays_out) {
+            self.set_abstention(Abstention::left_out_by(survivor));
         }
     }
 

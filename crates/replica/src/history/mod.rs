@@ -330,6 +330,7 @@ impl Replica {
         let keeps_out = |(_, rival): (_, &Rival)| rule::stays_out(&own, &rival.account, rival.has_served);
         let stays_out = !self.histories.has_served && self.histories.rivals().any(keeps_out);
         self.histories.stays_out = stays_out;
+        self.abstain_before_giving_way(&own);
 
         let effect = if stays_out { ". This server stays out of elections" } else { "" };
         for contact in self.histories.contacts.values_mut() {
@@ -397,7 +398,7 @@ impl Replica {
 
         let left_out = other.leaves_out(self.me).then(|| self.stored_history());
         if left_out.is_some() && reason == Reason::NothingIsLost {
-            self.set_abstention(Abstention::LeftOut(other.configuration.voter_numbers().collect()));
+            self.set_abstention(Abstention::left_out_by(other));
         }
 
         let store = self.withdraw_store();

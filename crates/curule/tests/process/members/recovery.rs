@@ -182,6 +182,34 @@ fn of_two_servers_that_are_each_recovered_alone_one_says_that_it_is_left_out() {
 }
 
 #[test]
+fn a_file_for_all_keeps_the_survivors_write_although_the_others_have_met_it_only_briefly() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let [(second, s2), (third, s3)] = ["s2", "s3"].map(|name| founder.add(name, &["-server"]));
+    founder.await_healthy_voters(&founder.agent, 3);
+    [s2, s3].into_iter().for_each(Process::crash);
+    let copy = founder.copy_data();
+    let Founder { host, agent, token } = founder.recover_from(&copy);
+
+    // One at a time, so that they elect no leader. The long timeout keeps them from giving way.
+    for lost in [&second, &third] {
+        lost.home.write("etc/slow.hcl", "performance { raft_multiplier = 10 }");
+        let returned = lost.start();
+        lost.home.logged("This server stays out of elections");
+        returned.crash();
+        fs::remove_file(lost.etc().join("slow.hcl")).unwrap();
+    }
+    agent.crash();
+
+    let all = [&host, &second, &third];
+    all.iter().for_each(|server| server.prepare_recovery_of(&all));
+    let early = [&second, &third].map(Host::start);
+    early[0].get("/v1/kv/secret").header("X-Consul-Token", &token).status(500);
+
+    let founder = Founder { agent: host.start(), host, token };
+    wait_until("they have the write", || founder.get(&early[0], "/v1/kv/secret?raw").text() == "new");
+}
+
+#[test]
 fn a_corrected_peers_file_needs_no_invitation() {
     let founder = Founder::new(Host::new("s1"), &[]);
     let (second, agent) = founder.add("s2", &["-server"]);
