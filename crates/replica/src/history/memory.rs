@@ -23,7 +23,8 @@ pub struct Memory {
 }
 
 /// Why a server neither votes nor stands for election, although its files are in use. Each case has the survivors of a
-/// managed cluster, whose log has all that this server has. It is never sent to other servers.
+/// managed cluster, whose log has all that this server has. A hello leaves it out, because others may adopt its
+/// configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Abstention {
     #[default]
