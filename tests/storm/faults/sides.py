@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from functools import partial
 
 import doctor
+import managed
 from agent import Agent
 from api import Problem, require
 from cluster import Cluster
@@ -71,6 +72,9 @@ class Sides:
     def reunite(self) -> None:
         if self.need_order:
             self._expect_apart()
+        if self.cluster.shape.is_managed:
+            self.cluster.expect("the servers that were left out are invited", self._invite_left_out)
+        if self.need_order:
             self._discard()
 
         with self.cluster.within(60, "the strays follow the serving side") as patience:
@@ -79,6 +83,15 @@ class Sides:
 
         if self.stray_key:
             self._delete_discarded()
+
+    def _invite_left_out(self) -> None:
+        serving = self.rest[0]
+        left_out = {member["Node"] for member in serving.api.get("operator/cluster")["Members"] if member["LeftOut"]}
+
+        for server in self.strays:
+            if server.name in left_out:
+                terms = {"Server": True, "Node": server.name, "Replace": True, "Addresses": [serving.address]}
+                managed.must_set_up(server, "join", managed.invite(serving.api, **terms))
 
     def _have_their_write(self) -> None:
         for server in self.strays:
