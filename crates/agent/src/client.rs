@@ -129,9 +129,10 @@ impl Agent {
         let mut sides_before = 0;
         let mut home: Option<(Allegiance, Instant)> = None;
         let mut up = BTreeSet::new();
+        let mut chosen = Vec::new();
         loop {
             let members = self.lan_view().unwrap_or_default();
-            let before = followed.borrow().saved.allegiance;
+            let before = followed.borrow().saved.allegiance.renumbered(&chosen, &members);
             home.take_if(|(side, used_at)| used_at.elapsed() > HOME_PATIENCE || !side.is_announced_by(&members));
 
             let choice = match home {
@@ -147,8 +148,8 @@ impl Agent {
             if before.cluster.is_some() && choice.allegiance.cluster != before.cluster {
                 tracing::warn!(target: "agent", "this agent now uses the servers of another cluster, or of a rebuilt one");
             }
-            let addresses = choice.servers.iter().map(|server| server.address).collect();
-            followed.send_if_modified(|followed| followed.update(choice.allegiance, addresses, members_before));
+            chosen = choice.servers.iter().map(|server| server.address).collect();
+            followed.send_if_modified(|followed| followed.update(choice.allegiance, chosen.clone(), members_before));
             if choice.sides > 1 && (choice.sides != sides_before || choice.allegiance != before) {
                 log_sides(&choice);
             }
@@ -181,6 +182,7 @@ impl Agent {
                     let is_used = |member: &Member| consul::server(member).is_some_and(|it| used.contains(&it.address));
                     let rest: Vec<_> = members.iter().filter(|member| !is_used(member)).cloned().collect();
                     saved = choice.allegiance.choose(&rest).allegiance;
+                    chosen.clear();
                     followed.send_if_modified(|followed| followed.update(saved, Vec::new(), members_before));
                 }
             }

@@ -3,6 +3,7 @@
 //! Invariants: an agent stays with its side while a live server announces it, with or without a leader.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
@@ -30,6 +31,23 @@ impl Allegiance {
     #[must_use]
     pub fn is_announced_by(self, members: &[Member]) -> bool {
         members.iter().any(|member| Some(Identity::read(&member.tags).side) == self.side.map(Side::Of))
+    }
+
+    /// A side gets another number when its sole voter gets a second one. So if no live server announces it any more,
+    /// this takes the side of a server that the agent has `used`, by its gossip address.
+    #[must_use]
+    pub fn renumbered(self, used: &[SocketAddr], members: &[Member]) -> Self {
+        let live = || members.iter().filter(|member| is_live_server(member));
+        let side_of = |server: &Member| match Identity::read(&server.tags) {
+            Identity { cluster, side: Side::Of(side) } if cluster == self.cluster => Some(side),
+            _ => None,
+        };
+
+        if live().any(|server| Some(Identity::read(&server.tags).side) == self.side.map(Side::Of)) {
+            return self;
+        }
+        let successor = live().filter(|server| used.contains(&server.address)).find_map(side_of);
+        Allegiance { side: successor.or(self.side), ..self }
     }
 
     /// Like [`Allegiance::choose`], but returns to the saved side if a live server announces it.

@@ -93,6 +93,17 @@ fn an_agent_stays_with_its_side_while_a_live_server_has_it() {
 }
 
 #[test]
+fn an_agent_stays_with_a_sole_voter_that_gets_a_second_one() {
+    let own = Allegiance { cluster: Some(1), side: Some(4) };
+    let side_among = |text| own.renumbered(&[member("A").address], &pool(text)).choose(&pool(text)).allegiance.side;
+
+    assert_eq!(side_among("A:1:5 B:1:6 C:1:6"), Some(5));
+    assert_eq!(side_among("A:1:5 B:1:4"), Some(4));
+    assert_eq!(side_among("!A:1:5 B:1:6"), Some(6));
+    assert_eq!(side_among("A:2:5 B:1:6"), Some(6));
+}
+
+#[test]
 fn an_agent_without_a_side_takes_the_largest() {
     follows(&[("A:1:5 B:1:5 C:1:6 !D:1:6 !E:1:6", "AB")]);
     follows(&[("A:1:5 B::6", "A")]);
