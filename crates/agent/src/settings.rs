@@ -38,8 +38,10 @@ pub struct Settings {
     pub check_output_max: usize,
     /// Redirects are not followed, whatever a check's definition says.
     pub disable_check_redirects: bool,
-    /// A check runs at once when its port on this machine closes or opens.
+    /// A check gets an extra run when its port on this machine closes or opens.
     pub watches_ports: bool,
+    /// How long a port must stay closed before that.
+    pub port_watch_delay: Duration,
     /// The CAs that checks trust, and their client certificate (`enable_agent_tls_for_checks`).
     pub check_tls: net::tls::Settings,
     /// Set if the agent runs checks of the catalog: the networks that they may connect to.

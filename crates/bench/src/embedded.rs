@@ -86,6 +86,7 @@ fn agent_settings() -> agent::Settings {
         check_output_max: 0,
         disable_check_redirects: false,
         watches_ports: false,
+        port_watch_delay: Duration::ZERO,
         check_tls: Default::default(),
         external_checks: None,
         esm_service: String::new(),

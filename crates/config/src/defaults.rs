@@ -98,6 +98,7 @@ const GENERAL: &[(&str, Default)] = &[
     ("ports.sidecar_max_port", Integer(21255)),
     ("ports.expose_min_port", Integer(21500)),
     ("ports.expose_max_port", Integer(21755)),
+    ("port_watch_delay", Text("1s")),
     ("primary_gateways_interval", Text("30s")),
     ("protocol", Integer(2)),
     ("raft_logstore.wal.segment_size_mb", Integer(64)),

@@ -180,6 +180,7 @@ pub struct AgentChecks {
     pub update_interval: GoDuration,
     pub deregister_interval_min: GoDuration,
     pub reap_interval: GoDuration,
+    pub port_watch_delay: GoDuration,
     pub output_max_size: i64,
     pub discard_output: bool,
     pub enable_local_scripts: bool,

@@ -243,6 +243,7 @@ pub(crate) fn agent(runtime: &Runtime, node_id: &str) -> agent::Settings {
         check_output_max: usize::try_from(checks.output_max_size).unwrap_or(4096),
         disable_check_redirects: runtime.merged.bool("disable_check_redirects").unwrap_or(false),
         watches_ports: runtime.merged.bool("disable_port_watch") != Some(true),
+        port_watch_delay: checks.port_watch_delay.to_std(),
         check_tls: check_tls(runtime),
         external_checks: runtime.external_checks.as_deref().map(net::networks::Networks::only),
         esm_service: runtime.merged.text("external_checks.esm_service").unwrap_or("consul-esm").to_owned(),

@@ -56,7 +56,7 @@ pub struct LocalCheck {
     pub token: String,
     pub source: Source,
     pub(crate) basis: Basis,
-    /// When it became critical, if it still is.
+    /// When its deregistration timer starts, if it is critical. That is the first failure of a regular run or of a TTL.
     pub(crate) critical_since: Option<Duration>,
     pub(crate) exposure: Option<Arc<Exposure>>,
     /// Changes whenever the check has to start again. Results of earlier runs are ignored.

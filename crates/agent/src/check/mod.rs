@@ -25,6 +25,7 @@ pub mod probe;
 pub(crate) mod runner;
 pub(crate) mod running;
 pub mod script;
+mod sessions;
 pub mod tcp;
 pub mod udp;
 

@@ -12,7 +12,6 @@ use tokio::task::JoinHandle;
 
 use super::attempt::{Attempt, Attempts};
 use super::pause::Pause;
-use super::ports::Port;
 use super::probe::Probe;
 use super::{INTERVAL_MIN, Reporter, Verdict};
 
@@ -38,20 +37,22 @@ pub(crate) struct Schedule {
     first_delay: Duration,
     /// From the end of the first run to the second.
     second_delay: Duration,
+    /// The first run comes before the regular ones, and counts like an extra run.
+    is_first_extra: bool,
 }
 
 impl Schedule {
     /// For a check whose status is known: `random` spreads the runs of many over the interval.
     pub(crate) fn spread(interval: Duration, random: u64) -> Schedule {
         let interval = interval.max(INTERVAL_MIN);
-        Schedule { interval, first_delay: share(interval, random), second_delay: interval }
+        Schedule { interval, first_delay: share(interval, random), second_delay: interval, is_first_extra: false }
     }
 
     /// For a check without a result: it runs after `wait` at the latest, and is spread from the second run on.
     pub(crate) fn soon(interval: Duration, random: u64, wait: Duration) -> Schedule {
         let interval = interval.max(INTERVAL_MIN);
         let random_share = share(interval, random);
-        Schedule { interval, first_delay: wait.min(random_share), second_delay: random_share }
+        Schedule { interval, first_delay: wait.min(random_share), second_delay: random_share, is_first_extra: true }
     }
 }
 
@@ -98,23 +99,23 @@ impl Runner {
     pub(super) fn start(
         probe: Probe,
         schedule: Schedule,
-        port: Option<Port>,
+        mut waiting: Pause,
         attempts: Arc<Attempts>,
         reporter: Reporter,
     ) -> Runner {
         static FIRST_START: LazyLock<Instant> = LazyLock::new(Instant::now);
 
         Runner::follow(async move {
-            let mut waiting = Pause::new(port);
             let mut regular = tokio::time::Instant::now() + schedule.first_delay;
             let mut next_pause = schedule.second_delay;
+            let mut is_first_extra = schedule.is_first_extra;
             let mut must_wait = false;
             let mut answered_at: Option<Instant> = None;
             let mut usual = Duration::ZERO;
             let mut doubted_since = None;
             loop {
                 let due = waiting.until(regular).await;
-                let is_extra = due < regular;
+                let is_early = due < regular;
 
                 let attempt = attempts.make(&probe, due, schedule.interval, must_wait, usual).await;
                 usual = attempt.as_ref().map_or(Duration::ZERO, |attempt| attempt.usual);
@@ -130,13 +131,16 @@ impl Runner {
                 doubted_since = is_doubtful.then(|| doubted_since.unwrap_or_else(Instant::now));
                 if doubted_since.is_none_or(|since| since.elapsed() >= DOUBT_MAX) {
                     tracing::debug!(check = %reporter.check_id, status = %verdict.status, "check ran");
-                    waiting.note_result(verdict.status);
-                    if !reporter.report(Verdict { is_extra, ..verdict }).await {
+                    let mut verdict = Verdict { is_extra: is_early || is_first_extra, ..verdict };
+                    verdict.spares_sessions = waiting.must_spare_sessions(&verdict).await;
+                    waiting.note_result(&verdict, is_early);
+                    if !reporter.report(verdict).await {
                         return;
                     }
-                    if is_extra {
+                    if is_early {
                         continue;
                     }
+                    is_first_extra = false;
                     pause = std::mem::replace(&mut next_pause, schedule.interval);
                 }
 
@@ -161,7 +165,7 @@ mod tests {
 
     use futures_util::{FutureExt as _, Stream, StreamExt};
 
-    use super::{Attempts, Runner, START_SPACING, Schedule, StartQueue, until_tick};
+    use super::{Attempts, Pause, Runner, START_SPACING, Schedule, StartQueue, until_tick};
     use crate::check::probe::Probe;
     use crate::check::script::Script;
     use crate::check::tcp::Tcp;
@@ -179,12 +183,12 @@ mod tests {
 
     fn soon() -> Schedule {
         let interval = Duration::from_millis(10);
-        Schedule { interval, first_delay: Duration::ZERO, second_delay: interval }
+        Schedule { interval, first_delay: Duration::ZERO, second_delay: interval, is_first_extra: false }
     }
 
     fn start(line: &str, attempts: Arc<Attempts>) -> (Runner, impl Stream<Item = Verdict> + Unpin + use<>) {
         let (reporter, reports) = Reporter::for_test();
-        (Runner::start(script(line, BOUND), soon(), None, attempts, reporter), reports)
+        (Runner::start(script(line, BOUND), soon(), Pause::plain(), attempts, reporter), reports)
     }
 
     async fn next(reports: &mut (impl Stream<Item = Verdict> + Unpin)) -> Verdict {

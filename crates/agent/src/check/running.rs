@@ -18,9 +18,11 @@ use tokio::sync::Notify;
 
 use super::attempt::Attempts;
 use super::docker::Engine;
+use super::pause::Pause;
 use super::ports::Ports;
 use super::probe::{Probe, ProbeContext, Trust};
 use super::runner::{Runner, Schedule, StartQueue};
+use super::sessions::Sessions;
 use super::{Reporter, Verdict, alias};
 use crate::{Agent, Settings};
 
@@ -91,7 +93,11 @@ impl Runners {
             Schedule::spread(interval, random)
         };
         let port = self.ports.as_ref().and_then(|ports| ports.watch(&probe.tcp_address()?));
-        Runner::start(probe, schedule, port, Arc::clone(&self.attempts), reporter)
+        let pause = port.map_or_else(Pause::plain, |port| {
+            let sessions = Sessions { agent: agent.clone(), check_id: run.check_id };
+            Pause::watching(port, agent.settings().port_watch_delay, sessions)
+        });
+        Runner::start(probe, schedule, pause, Arc::clone(&self.attempts), reporter)
     }
 }
 

@@ -67,6 +67,11 @@ impl Reader<'_> {
             update_interval: self.duration("check_update_interval"),
             deregister_interval_min: self.duration("check_deregister_interval_min"),
             reap_interval: self.duration("check_reap_interval"),
+            port_watch_delay: self.faults.duration_of_at_least(
+                "port_watch_delay",
+                self.merged.text("port_watch_delay"),
+                GoDuration::ZERO,
+            ),
             output_max_size: self.integer("check_output_max_size"),
             discard_output: self.bool("discard_check_output"),
             enable_local_scripts: self.merged.bool("enable_local_script_checks").unwrap_or(enable_remote_scripts),

@@ -56,7 +56,7 @@ pub static AGENT: Schema = Schema {
         boolean("disable_keyring_file").about("changed gossip keys are not saved in the data directory"),
         boolean("disable_kv_key_validation")
             .about("`false` refuses to write keys with `..`, or with a space at either end"),
-        boolean("disable_port_watch").about("checks do not run at once when their local port closes or opens"),
+        boolean("disable_port_watch").about("checks get no extra run when their local port closes or opens"),
         boolean("disable_remote_exec").about("the agent ignores `curule exec`"),
         boolean("disable_update_check").about("no effect: Curule never looks for updates"),
         boolean("discard_check_output").about("the output of checks is not stored in the catalog"),
@@ -99,6 +99,8 @@ pub static AGENT: Schema = Schema {
         section("performance", &PERFORMANCE),
         text("pid_file").about("a file for the agent's process ID"),
         section("ports", &PORTS),
+        text("port_watch_delay")
+            .about("how long a check's local port must stay closed before the check gets an extra run"),
         text("primary_datacenter")
             .about("the datacenter that owns the ACLs, the config entries and the mesh's root certificate"),
         texts("primary_gateways").about("mesh gateways of the primary datacenter, for a federation through gateways"),

@@ -66,6 +66,53 @@ fn a_check_runs_when_its_own_port_closes_or_opens() {
 }
 
 #[test]
+fn a_closed_port_counts_only_after_the_delay() {
+    let homes = [Home::dev().config(r#"port_watch_delay = "1000h""#), Home::dev()];
+    let [patient, usual] = [homes[0].start(), homes[1].start()];
+    let port = free_port();
+    for agent in [&patient, &usual] {
+        register(agent, "web", json!({"TCP": format!("127.0.0.1:{port}")}));
+        wait_until("it has run", || agent.get("/v1/agent/checks").send().text().contains("refused"));
+    }
+
+    let listener = listen(1, port);
+    for agent in [&patient, &usual] {
+        await_status(agent, "web", "passing");
+    }
+
+    drop(listener);
+    await_status(&usual, "web", "critical");
+    assert_eq!(status(&patient, "web"), "passing");
+}
+
+#[test]
+fn a_restart_keeps_a_session_and_a_crash_ends_it() {
+    let home = Home::dev().config(r#"port_watch_delay = "600ms""#);
+    let agent = home.start();
+    let ports = [free_port(), free_port()];
+    let names = ["restarting", "crashing"];
+    for (name, port) in names.into_iter().zip(ports) {
+        register(&agent, name, json!({"TCP": format!("127.0.0.1:{port}"), "SuccessBeforePassing": 3}));
+    }
+    wait_until("both have run", || agent.get("/v1/agent/checks").send().text().matches("refused").count() == 2);
+
+    let [restarting, crashing] = ports.map(|port| listen(1, port));
+    for name in names {
+        wait_until("it passes", || agent.get("/v1/health/state/passing").send().text().contains(name));
+        agent.put_json("/v1/session/create", &json!({"Name": name, "NodeChecks": [name]})).status(200);
+    }
+
+    drop(restarting);
+    await_status(&agent, "restarting", "warning");
+    let _restarted = listen(1, ports[0]);
+    await_status(&agent, "restarting", "passing");
+
+    drop(crashing);
+    wait_until("its session has ended", || !agent.get("/v1/session/list").send().text().contains("crashing"));
+    assert_eq!(agent.get("/v1/session/list").json()[0]["Name"], "restarting");
+}
+
+#[test]
 fn one_key_turns_the_watching_of_ports_off() {
     let homes = [Home::dev().config("disable_port_watch = true"), Home::dev()];
     let [off, on] = [homes[0].start(), homes[1].start()];

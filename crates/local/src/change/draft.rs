@@ -5,13 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use state::catalog::{NodeService, Proxy};
 use state::health::HealthCheck;
 use state::{Error, Folded};
 
 use crate::check::definition::{CheckType, Kind};
-use crate::check::{Status, output};
+use crate::check::{Status, Verdict, output};
 use crate::records::Basis;
 use crate::store::files::{FileId, StoredRemoval};
 use crate::sync::Item;
@@ -200,9 +201,8 @@ impl Draft {
     }
 
     /// Replaces the record of a check.
-    pub(super) fn update_check(&mut self, mut own: LocalCheck) {
+    pub(super) fn update_check(&mut self, own: LocalCheck) {
         let id = own.check.check_id.clone();
-        own.critical_since = (own.status() == Status::Critical).then(|| own.critical_since.unwrap_or(self.now.uptime));
         self.alias_targets.insert(Folded::from(&*own.check.service_id));
         self.local.set_check(&id, Some(own));
         touch(&mut self.checks, &id, Touch::Updated);
@@ -229,14 +229,30 @@ impl Draft {
         }
     }
 
-    /// Records the result of a check.
+    /// Records the result of a check. A failure starts the deregistration timer.
     pub(crate) fn set_result(&mut self, id: &str, status: Status, output: &str) {
+        self.record(id, status, output, Some(self.now.uptime));
+    }
+
+    /// Records the result of a run. An extra run starts no deregistration timer.
+    pub(crate) fn set_verdict(&mut self, id: &str, verdict: &Verdict) {
+        self.record(id, verdict.status, &verdict.output, (!verdict.is_extra).then_some(self.now.uptime));
+    }
+
+    fn record(&mut self, id: &str, status: Status, output: &str, timer_start: Option<Duration>) {
         let Some(own) = self.local.check(id) else { return };
         let output = if self.local.settings.discard_check_output { "" } else { output };
-        if own.basis == Basis::Known && own.status() == status && own.check.output == output {
+        let critical_since = match status {
+            Status::Critical => own.critical_since.into_iter().chain(timer_start).min(),
+            Status::Passing | Status::Warning => None,
+        };
+
+        let is_shown = own.basis == Basis::Known && own.status() == status && own.check.output == output;
+        if is_shown && own.critical_since == critical_since {
             return;
         }
-        let mut own = LocalCheck { basis: Basis::Known, ..own.clone() };
+
+        let mut own = LocalCheck { basis: Basis::Known, critical_since, ..own.clone() };
         let check = Arc::make_mut(&mut own.check);
         (check.status, check.output) = (status.as_str().to_owned(), output.to_owned());
         self.update_check(own);

@@ -64,6 +64,8 @@ pub struct Verdict {
     pub is_final: bool,
     /// The check has run outside of its interval.
     pub is_extra: bool,
+    /// A session depends on the check, and this failure may be a restart. It makes the check no worse than a warning.
+    pub spares_sessions: bool,
     /// Set if the run has failed before it could look at its target.
     pub obstacle: Option<Obstacle>,
 }
@@ -84,7 +86,14 @@ pub enum Obstacle {
 
 impl Verdict {
     pub fn new(status: Status, output: impl Into<String>) -> Verdict {
-        Verdict { status, output: output.into(), is_final: false, is_extra: false, obstacle: None }
+        Verdict {
+            status,
+            output: output.into(),
+            is_final: false,
+            is_extra: false,
+            spares_sessions: false,
+            obstacle: None,
+        }
     }
 
     pub fn passing(output: impl Into<String>) -> Verdict {
@@ -97,6 +106,11 @@ impl Verdict {
 
     pub fn failed(output: impl Into<String>, obstacle: Option<Obstacle>) -> Verdict {
         Verdict { obstacle, ..Verdict::critical(output) }
+    }
+
+    /// Whether it is a failure that no regular run has seen.
+    pub fn is_unconfirmed_failure(&self) -> bool {
+        self.is_extra && self.status == Status::Critical
     }
 }
 

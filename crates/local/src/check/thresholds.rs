@@ -2,8 +2,11 @@
 //!
 //! Invariants: a success resets the failures and the other way round; failures count from zero, also after a
 //! registration or a start; the first success applies at once; a failure never makes a critical check look better.
+//! An extra run changes no count of successes, so one success undoes a failure that only extra runs have seen.
 
 use super::{Status, Verdict};
+
+const SPARED: &str = "A session depends on this check, so it turns critical only if the failure lasts.";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Thresholds {
@@ -60,22 +63,28 @@ impl Thresholds {
 
     /// An extra run counts only if one result is enough. Otherwise a threshold would no longer stand for a time.
     fn pass_extra(&mut self, verdict: Verdict, is_critical: bool) -> Option<Verdict> {
+        let has_enough_failures = self.failures >= self.failures_before_critical;
+
         if verdict.status != Status::Critical {
-            let is_enough = self.success_before_passing <= 1;
+            let is_enough = self.success_before_passing <= 1 || self.successes >= self.success_before_passing;
             // A crash loop must still reach the threshold for failures.
-            if is_enough && is_critical {
+            if is_enough && has_enough_failures {
                 self.failures = 0;
             }
             return is_enough.then_some(verdict);
         }
 
-        let status = match self.failures_before_critical {
-            ..=1 => Status::Critical,
-            _ if self.failures_before_warning <= 1 && !is_critical => Status::Warning,
-            _ => return None,
-        };
-        self.successes = 0;
-        Some(Verdict { status, ..verdict })
+        if is_critical {
+            return Some(verdict);
+        }
+        if self.failures_before_critical > 1 && !has_enough_failures {
+            return (self.failures_before_warning <= 1).then_some(Verdict { status: Status::Warning, ..verdict });
+        }
+        if verdict.spares_sessions {
+            let output = format!("{}\n{SPARED}", verdict.output);
+            return Some(Verdict { status: Status::Warning, output, ..verdict });
+        }
+        Some(verdict)
     }
 }
 
@@ -138,7 +147,24 @@ mod tests {
         check((0, 0, 0), Status::Passing, "CPC", "cpc");
         check((0, 0, 3), Status::Passing, "CCCcPcPcPcc", "----p-pcp--");
         check((0, 1, 3), Status::Passing, "CCccc", "wwwwc");
-        check((3, 0, 0), Status::Passing, "CPPPppp", "c-----p");
+        check((3, 0, 0), Status::Passing, "cPPPppp", "c-----p");
+    }
+
+    #[test]
+    fn one_success_undoes_a_failure_that_only_extra_runs_have_seen() {
+        check((3, 0, 0), Status::Passing, "CCPCp", "ccpcp");
+        check((3, 1, 3), Status::Passing, "CP", "wp");
+        check((3, 0, 0), Status::Critical, "CP", "cp");
+        check((3, 0, 0), Status::Passing, "CcPpCpp", "cc--c-p");
+    }
+
+    #[test]
+    fn a_failure_that_spares_sessions_is_a_warning_but_improves_nothing() {
+        let mut counters = Thresholds::new(0, 0, 0);
+        let spared = Verdict { is_extra: true, spares_sessions: true, ..Verdict::critical("refused") };
+
+        assert_eq!(counters.pass(spared.clone(), false).unwrap().status, Status::Warning);
+        assert_eq!(counters.pass(spared, true).unwrap().status, Status::Critical);
     }
 
     #[test]

@@ -231,7 +231,7 @@ impl Owner {
             },
             Input::Result { check_id, run, verdict } => {
                 if let Some(verdict) = self.runs.admit(&self.local, &check_id, run, verdict) {
-                    self.update(now, |draft| draft.set_result(&check_id, verdict.status, &verdict.output));
+                    self.update(now, |draft| draft.set_verdict(&check_id, &verdict));
                 }
             }
             Input::Defaults { written, proxy } => self.update(now, |draft| draft.complete_proxy(&written, *proxy)),

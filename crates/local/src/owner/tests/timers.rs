@@ -6,7 +6,8 @@ use serde_json::json;
 
 use super::{Rig, beat, deregister, register, settings, with_ttl};
 use crate::Settings;
-use crate::check::Status;
+use crate::change::Change;
+use crate::check::{Status, Verdict};
 use crate::owner::Input;
 
 impl Rig {
@@ -45,6 +46,7 @@ fn a_critical_service_is_reaped_but_not_while_a_registration_is_stored() {
     let mut rig = Rig::new();
     let check = json!({"CheckID": "c", "TTL": "1h", "DeregisterCriticalServiceAfter": "80s"});
     rig.ask(register(json!({"Name": "web", "Check": check})));
+    rig.ask(beat("c", Status::Critical, ""));
     rig.idle(85);
 
     rig.disk_fault = Some(None);
@@ -55,6 +57,37 @@ fn a_critical_service_is_reaped_but_not_while_a_registration_is_stored() {
     rig.disk_fault = None;
     rig.input(Input::Committed(Ok(())));
     assert_eq!(rig.listed(), "db");
+}
+
+fn reaped_after_a_minute() -> Change {
+    let check = json!({"CheckID": "c", "TCP": "h:1", "Interval": "40s", "DeregisterCriticalServiceAfter": "1m"});
+    register(json!({"Name": "web", "Check": check}))
+}
+
+#[test]
+fn only_the_failure_of_a_regular_run_starts_the_deregistration_timer() {
+    let mut rig = Rig::new();
+    rig.ask(reaped_after_a_minute());
+    let verdict = Verdict { is_extra: true, ..Verdict::critical("") };
+    rig.input(Input::Result { check_id: "c".into(), run: rig.started[0].number, verdict });
+    rig.idle(600);
+    assert_eq!(rig.listed(), "web c=critical");
+
+    rig.result(0, Status::Critical);
+    rig.idle(90);
+    assert_eq!(rig.listed(), "");
+}
+
+#[test]
+fn a_ttl_check_without_a_report_is_reaped_only_after_its_ttl() {
+    let mut rig = Rig::new();
+    let check = json!({"CheckID": "c", "TTL": "5m", "DeregisterCriticalServiceAfter": "1m"});
+    rig.ask(register(json!({"Name": "web", "Check": check})));
+    rig.idle(360);
+    assert_eq!(rig.listed(), "web c=critical");
+
+    rig.idle(30);
+    assert_eq!(rig.listed(), "");
 }
 
 #[test]
