@@ -181,7 +181,11 @@ impl Draft {
         let run = running.map(|known| known.run).unwrap_or_else(|| self.local.next_serial());
         let exposure = known.as_ref().and_then(|known| known.exposure.clone());
         shown.exposed_port = exposure.as_ref().map_or(0, |exposure| exposure.path.listener_port);
-        let critical_since = known.as_ref().and_then(|known| known.critical_since);
+        // A registration restarts the timer. It counts from the next failure, which an unchanged alias does not report.
+        let next_result =
+            definition.as_ref().map_or(Duration::ZERO, |definition| definition.interval.max(definition.ttl).to_std());
+        let timer = known.as_ref().and_then(|known| known.critical_since);
+        let critical_since = timer.map(|_| self.now.uptime.saturating_add(next_result));
         let own = LocalCheck {
             check: Arc::new(shown),
             initial,

@@ -185,6 +185,23 @@ impl CheckType {
         candidates.into_iter().find_map(|(applies, name)| applies.then_some(name)).unwrap_or_default()
     }
 
+    /// Whether both checks look at the same thing, so that a result of one also holds for the other.
+    pub(crate) fn has_target_of(&self, other: &CheckType) -> bool {
+        fn targets(check: &CheckType) -> [&String; 7] {
+            [
+                &check.http,
+                &check.tcp,
+                &check.udp,
+                &check.grpc,
+                &check.h2ping,
+                &check.os_service,
+                &check.docker_container_id,
+            ]
+        }
+
+        self.kind() == other.kind() && self.script_args == other.script_args && targets(self) == targets(other)
+    }
+
     /// The interval between runs, at least [`super::INTERVAL_MIN`].
     pub fn interval_floored(&self) -> Duration {
         self.interval.to_std().max(super::INTERVAL_MIN)

@@ -33,6 +33,12 @@ impl Thresholds {
         }
     }
 
+    /// For a check that still shows the status of its previous target. Its first failure counts at once.
+    #[must_use]
+    pub fn at_new_target(self) -> Thresholds {
+        Thresholds { failures: self.failures_before_critical, ..self }
+    }
+
     /// Returns the verdict if it is to be published, or `None` while there were too few results of its kind in a row.
     /// `is_critical` is whether the published status is critical.
     pub fn pass(&mut self, verdict: Verdict, is_critical: bool) -> Option<Verdict> {

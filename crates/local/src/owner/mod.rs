@@ -116,7 +116,7 @@ pub struct Run {
     pub number: u64,
     pub definition: Arc<CheckType>,
     pub token: String,
-    /// It has no result yet, and should run at once.
+    /// It has no result for its target yet, and should run at once.
     pub is_urgent: bool,
 }
 

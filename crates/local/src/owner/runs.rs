@@ -37,7 +37,7 @@ impl Runs {
                 None => {}
             }
             if is_other {
-                self.restart(id, new, effects);
+                self.restart(id, old, new, effects);
             }
         }
         if let Some((id, status, output)) = &draft.heartbeat {
@@ -58,7 +58,7 @@ impl Runs {
         }
     }
 
-    fn restart(&mut self, id: &str, own: Option<&LocalCheck>, effects: &mut Vec<Effect>) {
+    fn restart(&mut self, id: &str, old: Option<&LocalCheck>, own: Option<&LocalCheck>, effects: &mut Vec<Effect>) {
         if self.started.remove(id).is_some() {
             effects.push(Effect::Stop { check_id: id.to_owned() });
         }
@@ -77,8 +77,14 @@ impl Runs {
                 definition.failures_before_critical,
             ),
         };
+        let old_definition = old.and_then(|old| old.definition.as_ref());
+        let has_new_target = old_definition.is_some_and(|old| !old.has_target_of(&definition));
+        let thresholds = if has_new_target { thresholds.at_new_target() } else { thresholds };
         self.started.insert(id.to_owned(), (own.run, thresholds));
-        let (check_id, token, is_urgent) = (id.to_owned(), own.token.clone(), own.basis == Basis::Awaited);
+
+        let check_id = id.to_owned();
+        let token = own.token.clone();
+        let is_urgent = own.basis == Basis::Awaited || has_new_target;
         effects.push(Effect::Start(Run { check_id, number: own.run, definition, token, is_urgent }));
     }
 

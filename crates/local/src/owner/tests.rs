@@ -376,6 +376,29 @@ fn a_check_that_is_registered_again_goes_on_and_an_old_run_does_not_count() {
 }
 
 #[test]
+fn a_check_with_a_new_target_runs_at_once_and_its_first_failure_counts() {
+    let mut rig = Rig::new();
+    let tcp = |port: u16, interval: &str| {
+        let check =
+            json!({"CheckID": "c", "TCP": format!("h:{port}"), "Interval": interval, "FailuresBeforeCritical": 3});
+        register(json!({"Name": "web", "Check": check}))
+    };
+    rig.ask(tcp(1, "1s"));
+    rig.result(0, Status::Passing);
+
+    rig.ask(tcp(1, "2s"));
+    rig.result(1, Status::Critical);
+    assert_eq!((rig.started[1].is_urgent, rig.listed()), (false, "web c=passing".into()));
+
+    rig.ask(tcp(2, "2s"));
+    assert_eq!((rig.started[2].is_urgent, rig.listed()), (true, "web c=passing".into()));
+
+    let verdict = Verdict { is_extra: true, ..Verdict::critical("") };
+    rig.input(Input::Result { check_id: "c".into(), run: rig.started[2].number, verdict });
+    assert_eq!(rig.listed(), "web c=critical");
+}
+
+#[test]
 fn an_alias_changes_together_with_its_target() {
     let mut rig = Rig::new();
     rig.ask(with_ttl("db"));

@@ -79,6 +79,23 @@ fn only_the_failure_of_a_regular_run_starts_the_deregistration_timer() {
 }
 
 #[test]
+fn a_registration_restarts_the_deregistration_timer() {
+    let mut rig = Rig::new();
+    rig.ask(reaped_after_a_minute());
+    rig.result(0, Status::Critical);
+    rig.idle(55);
+
+    rig.ask(reaped_after_a_minute());
+    rig.idle(10);
+    rig.result(0, Status::Critical);
+    rig.idle(55);
+    assert_eq!(rig.listed(), "web c=critical");
+
+    rig.idle(30);
+    assert_eq!(rig.listed(), "");
+}
+
+#[test]
 fn a_ttl_check_without_a_report_is_reaped_only_after_its_ttl() {
     let mut rig = Rig::new();
     let check = json!({"CheckID": "c", "TTL": "5m", "DeregisterCriticalServiceAfter": "1m"});
