@@ -247,6 +247,11 @@ impl Local {
         spellings(&self.checks, id).map(Arc::as_ref)
     }
 
+    pub(crate) fn checks_with_prefix(&self, prefix: Folded) -> impl Iterator<Item = &LocalCheck> {
+        let from = self.checks.range(Id::first(&prefix)..);
+        from.take_while(move |(id, _)| id.folded.starts_with(&*prefix)).map(|(_, own)| &**own)
+    }
+
     /// The service that the catalog should have under this ID: of several spellings, the last one that was registered.
     pub(crate) fn catalog_service(&self, id: &Folded) -> Option<&LocalService> {
         self.services_like(id).max_by_key(|own| own.serial)

@@ -40,8 +40,8 @@ pub(crate) struct Draft {
     pub checks: BTreeMap<String, Touch>,
     /// Files that are out of date for another reason than a changed record.
     pub stale_files: BTreeSet<FileId>,
-    /// The TTL check that has reported, with its status and output.
-    pub heartbeat: Option<(String, Status, String)>,
+    /// The TTL checks that have reported, with their statuses and outputs.
+    pub heartbeats: Vec<(String, Status, String)>,
     /// The checks that should be exposed, but cannot be.
     pub unexposed: Vec<String>,
     /// The services whose aliases must be evaluated.
@@ -75,7 +75,7 @@ impl Draft {
             services: BTreeMap::new(),
             checks: BTreeMap::new(),
             stale_files: BTreeSet::new(),
-            heartbeat: None,
+            heartbeats: Vec::new(),
             unexposed: Vec::new(),
             alias_targets: BTreeSet::new(),
         }
@@ -198,10 +198,17 @@ impl Draft {
             run,
         };
         self.alias_targets.extend(known.map(|known| Folded::from(&*known.check.service_id)));
+        self.insert_check(own, source.touch());
+    }
+
+    /// Stores a check whose ID may be new.
+    pub(super) fn insert_check(&mut self, own: LocalCheck, how: Touch) {
+        let id = own.check.check_id.clone();
         self.alias_targets.extend(own.local_alias(&own.check.node).map(|alias| Folded::from(&*alias.service_id)));
         self.update_check(own);
+
         self.local.removed.remove(&Item::check(&id));
-        touch(&mut self.checks, &id, source.touch());
+        touch(&mut self.checks, &id, how);
     }
 
     /// Replaces the record of a check.
@@ -270,7 +277,7 @@ impl Draft {
         let text =
             output::head(text, output::bytes_max(self.local.settings.check_output_max, definition.output_max_size));
         self.set_result(id, status, &text);
-        self.heartbeat = Some((id.to_owned(), status, text));
+        self.heartbeats.push((id.to_owned(), status, text));
         Ok(())
     }
 

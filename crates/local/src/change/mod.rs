@@ -9,6 +9,7 @@ mod permit;
 mod register;
 mod reload;
 pub(crate) mod restore;
+pub(crate) mod shared_id;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -124,7 +125,10 @@ impl Change {
                 local.check(id).ok_or_else(|| unknown_check(id))?;
                 draft.remove_check(id);
             }
-            Change::Heartbeat { id, status, output, .. } => draft.heartbeat(id, *status, output)?,
+            Change::Heartbeat { id, status, output, .. } => {
+                let renamed = local.renamed_checks(id).filter(|own| self.may_report(own, local, may));
+                draft.shared_heartbeat(id, renamed, *status, output)?;
+            }
             Change::EnterMaintenance { service_id, reason, token } => {
                 draft.enter_maintenance(
                     maintenance_id(local, service_id.as_deref())?,

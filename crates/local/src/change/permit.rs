@@ -68,6 +68,12 @@ impl Change {
         }
     }
 
+    /// Whether this heartbeat may also count for a check that has another ID.
+    pub(super) fn may_report(&self, check: &LocalCheck, local: &Local, may: &dyn Authorizer) -> bool {
+        let permit = Permit { records: local, node: &local.settings.node.node, may };
+        self.is_heartbeat_of_owner(check, may) || permit.change_check(&check.check).is_ok()
+    }
+
     /// After a restart in an outage, the agent knows no permissions. A healthy service must not look failed, so the token
     /// that has registered a check may go on reporting it.
     fn is_heartbeat_of_owner(&self, check: &LocalCheck, may: &dyn Authorizer) -> bool {

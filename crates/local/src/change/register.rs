@@ -62,11 +62,11 @@ impl Draft {
             if check.name.is_empty() {
                 check.name = format!("Service '{}' check", service.service);
             }
-            given.insert(check.check_id.clone());
             let shown = self.local.shown_check(&check, Some(service));
             let initial =
                 Arc::new(HealthCheck { interval: span(check.interval), timeout: span(check.timeout), ..shown });
-            self.put_check(NewCheck { initial, definition: Some(Arc::new(check)), token: token.to_owned(), source });
+            let new = NewCheck { initial, definition: Some(Arc::new(check)), token: token.to_owned(), source };
+            given.insert(self.put_check_beside_others(new)?);
         }
         if replace {
             let ids = self.local.checks_of(&service.id).map(|own| &own.check.check_id);
@@ -114,8 +114,8 @@ impl Draft {
         // Compat: a check by itself shows these fields even if they are not set.
         let initial =
             Arc::new(HealthCheck { interval: check.interval.to_string(), timeout: check.timeout.to_string(), ..shown });
-        self.put_check(NewCheck { initial, definition: Some(Arc::new(check)), token: token.to_owned(), source });
-        Ok(())
+        let new = NewCheck { initial, definition: Some(Arc::new(check)), token: token.to_owned(), source };
+        self.put_check_beside_others(new).map(drop)
     }
 
     /// Adds the critical check that stands for maintenance mode. One that exists keeps its reason.

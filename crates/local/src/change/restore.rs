@@ -56,7 +56,8 @@ impl Draft {
         let Some(startup) = self.local.startup.clone() else { return };
         for stored in &startup.orphans {
             let Some(check) = &stored.check else { continue };
-            if self.has_service_of(stored) && self.local.check(&check.check_id).is_none() {
+            let has_place = self.has_service_of(stored) && self.make_way_for(check).is_ok();
+            if has_place && self.local.check(&check.check_id).is_none() {
                 self.restore_check(stored);
             } else {
                 // The service's file is missing, but its removal may not be durable yet.

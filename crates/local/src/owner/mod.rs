@@ -325,7 +325,7 @@ impl Owner {
         self.runs.follow(&self.local, &draft, &mut self.effects);
         self.version += u64::from(!items.is_empty());
         self.services_version += u64::from(draft.changes_definitions());
-        items.extend(draft.heartbeat.as_ref().map(|(id, ..)| Item::check(id)));
+        items.extend(draft.heartbeats.iter().map(|(id, ..)| Item::check(id)));
         self.effects.extend(draft.unexposed.into_iter().map(|check_id| Effect::Log(Notice::NotExposed { check_id })));
         self.local = draft.local;
         items

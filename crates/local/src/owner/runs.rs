@@ -29,9 +29,17 @@ impl Runs {
             let (old, new) = (before.check(id), draft.local.check(id));
             let is_ttl = |own: &&LocalCheck| own.kind() == Some(Kind::Ttl);
             let is_other = old.map(|own| own.run) != new.map(|own| own.run);
+
+            let has_other_service = old.zip(new).is_some_and(|(old, new)| old.check.service_id != new.check.service_id);
+            if has_other_service && self.ttls.stop(id).is_some() {
+                effects.push(store_status(id, None));
+            }
+
             match new.filter(is_ttl) {
                 // Compat: a registration restarts the TTL.
-                Some(own) if is_other || *touch == Touch::Registered => self.start_ttl(own, draft, effects),
+                Some(own) if is_other || has_other_service || *touch == Touch::Registered => {
+                    self.start_ttl(own, draft, effects)
+                }
                 Some(_) => {}
                 None if self.ttls.stop(id).is_some() => effects.push(store_status(id, None)),
                 None => {}
@@ -40,7 +48,7 @@ impl Runs {
                 self.restart(id, old, new, effects);
             }
         }
-        if let Some((id, status, output)) = &draft.heartbeat {
+        for (id, status, output) in &draft.heartbeats {
             effects
                 .extend(self.ttls.report(id, *status, output, draft.now).map(|status| store_status(id, Some(status))));
         }

@@ -1,6 +1,7 @@
 //! Single rules of the owner. `sim` has overlapping requests and faults at random.
 
 mod lag;
+mod shared_ids;
 mod timers;
 
 use std::collections::BTreeMap;
@@ -90,7 +91,7 @@ impl Rig {
         rig
     }
 
-    fn restart(&mut self, settings: Settings, tamper: impl FnOnce(&mut Loaded)) {
+    fn stored(&self) -> Loaded {
         let mut loaded = Loaded { statuses: self.statuses.values().cloned().collect(), ..Loaded::default() };
         for content in self.files.values().cloned() {
             match content {
@@ -99,6 +100,11 @@ impl Rig {
                 Content::Removal(removal) => loaded.removals.push(Arc::unwrap_or_clone(removal)),
             }
         }
+        loaded
+    }
+
+    fn restart(&mut self, settings: Settings, tamper: impl FnOnce(&mut Loaded)) {
+        let mut loaded = self.stored();
         tamper(&mut loaded);
         self.owner = Owner::new(settings, loaded, self.now);
         assert_eq!(self.ask(reload(json!([]))), "ok");
