@@ -50,6 +50,14 @@ class Truth(Tests):
         self.assert_accessible()
         self.assert_fits_a_phone()
 
+    def test_a_mistaken_registration_has_a_warning(self) -> None:
+        body = {"Name": "mistaken", "Address": "<b>10.0.0.2:80", "Check": {"TTL": 30}}
+        self.agent.call("PUT", "/v1/agent/service/register", body)
+        self.go("services/mistaken")
+        notes = self.view.locator("article .note.warning")
+        expect(notes).to_contain_text(['The address "<b>10.0.0.2:80" is no IP address', 'write "30s"'])
+        self.assert_accessible()
+
     def test_a_closed_gateway_is_not_green(self) -> None:
         tls = {"Certificates": [{"Kind": "inline-certificate", "Name": "missing"}]}
         self.write("api-gateway", "front", Listeners=[{"Name": "web", "Port": 8443, "Protocol": "http", "TLS": tls}])

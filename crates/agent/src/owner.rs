@@ -265,6 +265,7 @@ fn log(notice: Notice) {
         Notice::BrokenCheck { check_id, reason } => {
             tracing::error!(check = %check_id, error = reason, "failed to start a persisted check; it stays critical");
         }
+        Notice::Mistake { service_id, text } => tracing::warn!(service = %service_id, "{text}"),
         Notice::DiskFailed { reason } => {
             tracing::error!(error = reason, "cannot store registrations; new ones are refused, and checks go on");
         }

@@ -15,6 +15,7 @@
 pub mod change;
 pub mod check;
 mod id;
+pub mod mistakes;
 pub mod owner;
 mod records;
 pub mod service;

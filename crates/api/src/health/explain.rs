@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use http::HeaderName;
+use local::mistakes::{self, Instance};
 use serde::Serialize;
 use server::{ReadMode, ReadOptions};
 use state::catalog::{CheckServiceNode, SERF_HEALTH, ServiceQuery};
@@ -28,6 +29,8 @@ struct Explained<'a> {
     row: &'a CheckServiceNode,
     returned: bool,
     reasons: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 fn explain<'a>(query: &ServiceQuery, filter: &Filtering, row: &'a CheckServiceNode) -> Explained<'a> {
@@ -40,7 +43,9 @@ fn explain<'a>(query: &ServiceQuery, filter: &Filtering, row: &'a CheckServiceNo
         let all_pass = row.checks.iter().all(|check| check.status == PASSING);
         reasons.push(if all_pass { "all its checks pass" } else { "the query does not ask for passing checks" }.into());
     }
-    Explained { row, returned, reasons }
+
+    let warnings = mistakes::find(&Instance::listed(row)).into_iter().map(|mistake| mistake.text).collect();
+    Explained { row, returned, reasons, warnings }
 }
 
 pub(super) async fn explained(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {

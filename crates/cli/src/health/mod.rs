@@ -58,6 +58,7 @@ struct Explained {
     service: Service,
     returned: bool,
     reasons: Vec<String>,
+    warnings: Vec<String>,
     checks: Option<Vec<Check>>,
 }
 
@@ -96,6 +97,8 @@ struct Instance<'a> {
     node: &'a str,
     returned: bool,
     reasons: &'a [String],
+    #[serde(skip_serializing_if = "<[String]>::is_empty")]
+    warnings: &'a [String],
 }
 
 fn explain(invocation: &mut Invocation<'_>) -> Exit {
@@ -125,11 +128,12 @@ fn explain(invocation: &mut Invocation<'_>) -> Exit {
     }
 
     if is_json {
-        let shown = rows.iter().map(|Explained { node, service, returned, reasons, .. }| Instance {
+        let shown = rows.iter().map(|Explained { node, service, returned, reasons, warnings, .. }| Instance {
             id: &service.id,
             node: &node.node,
             returned: *returned,
             reasons,
+            warnings,
         });
         let compact =
             wire::json::to_string(&shown.collect::<Vec<_>>()).map_err(|error| format!("{ERROR_PREFIX}: {error}"))?;
@@ -141,7 +145,7 @@ fn explain(invocation: &mut Invocation<'_>) -> Exit {
     } else {
         invocation.io.say(table(&rows));
         let lines = rows.iter().flat_map(|row| outputs(&row.service.id, row.checks.iter().flatten()));
-        lines.for_each(|line| invocation.io.complain(line));
+        lines.chain(rows.iter().flat_map(warnings)).for_each(|line| invocation.io.complain(line));
 
         if rows.iter().any(has_only_warnings) {
             invocation.io.complain("DNS also returns instances with a warning, unless dns_config.only_passing is set.");
@@ -214,6 +218,10 @@ fn outputs<'a>(instance: &str, checks: impl Iterator<Item = &'a Check>) -> impl 
         let start: String = check.output.trim().chars().take(OUTPUT_CHARS_MAX).collect();
         format!("{instance}: {} says {}", go::quote(&check.name), go::quote(&start))
     })
+}
+
+fn warnings(row: &Explained) -> impl Iterator<Item = String> {
+    row.warnings.iter().map(|warning| format!("{}: Warning: {warning}", row.service.id))
 }
 
 fn table(rows: &[Explained]) -> String {

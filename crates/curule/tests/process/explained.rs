@@ -178,3 +178,21 @@ fn an_explanation_does_not_wait_for_silent_servers() {
     cluster.clients[0].1.get("/v1/health/explain/web?refresh").status(500).contains("no server answers this agent");
     server.signal(Signal::SIGCONT);
 }
+
+#[test]
+fn a_mistake_at_a_client_agent_is_in_its_log_and_is_explained_at_another_agent() {
+    let members = Fixture::servers(1).clients(1).start_all();
+    let [(_, server), (home, client)] = &members[..] else { panic!("there are two agents") };
+    let check = json!({"HTTP": format!("http://localhost:{}/", conformance::free_port()), "Interval": "1h"});
+    let body = json!({"Name": "web", "Address": "192.0.2.7", "Checks": [check, {"TTL": 30}]});
+    client.put_json("/v1/agent/service/register", &body).status(200);
+
+    let explain = || {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_curule"));
+        let output = command.args(["catalog", "explain", &format!("-http-addr={}", server.http), "web"]).output();
+        String::from_utf8(output.unwrap().stderr).unwrap()
+    };
+    for warning in ["\"service:web:1\" asks localhost", "\"service:web:2\" is 30ns"] {
+        wait_until(warning, || explain().contains(warning) && home.log().contains(warning));
+    }
+}

@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use state::Error;
 use state::catalog::NodeService;
-use state::health::{HealthCheck, PROGRAM_RUNS, SERVICE_MAINTENANCE};
+use state::health::{Definition, HealthCheck, PROGRAM_RUNS, SERVICE_MAINTENANCE};
 use wire::duration::GoDuration;
 
 use super::draft::{Draft, NewCheck, Touch};
 use crate::check::Status;
 use crate::check::definition::{CheckDefinition, CheckType};
+use crate::mistakes::is_implausible;
 use crate::service::ServiceDefinition;
 use crate::sidecar::{self, Sidecar};
 use crate::store::files::StoredRemoval;
@@ -177,6 +178,14 @@ impl Local {
 
     /// A check as the catalog shows it before its first result.
     pub(super) fn shown_check(&self, check: &CheckType, service: Option<&NodeService>) -> HealthCheck {
+        // Compat: the catalog gets no definition. Only a mistaken duration goes there, so that every agent can name it.
+        let if_mistaken = |duration| if is_implausible(duration) { duration } else { GoDuration::ZERO };
+        let definition = Definition {
+            ttl: if_mistaken(check.ttl),
+            deregister_critical_service_after: if_mistaken(check.deregister_critical_service_after),
+            ..Definition::default()
+        };
+
         HealthCheck {
             node: self.settings.node.node.clone(),
             check_id: check.check_id.clone(),
@@ -187,6 +196,7 @@ impl Local {
             service_name: service.map(|service| service.service.clone()).unwrap_or_default(),
             service_tags: service.map(|service| service.tags.clone()).unwrap_or_default(),
             r#type: check.type_name().to_owned(),
+            definition,
             ..HealthCheck::default()
         }
     }

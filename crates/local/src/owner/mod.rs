@@ -10,6 +10,7 @@ mod queue;
 mod runs;
 #[cfg(test)]
 mod tests;
+mod warnings;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -136,6 +137,11 @@ pub enum Notice {
     BrokenCheck {
         check_id: String,
         reason: String,
+    },
+    /// A registration cannot do what its author means. The ID is empty for a check of the node.
+    Mistake {
+        service_id: String,
+        text: String,
     },
     /// The first failure of the disk, and the first success after it.
     DiskFailed {
@@ -324,7 +330,10 @@ impl Owner {
         let mut items = self.sync.note(&self.local, &draft);
         self.runs.follow(&self.local, &draft, &mut self.effects);
         self.version += u64::from(!items.is_empty());
-        self.services_version += u64::from(draft.changes_definitions());
+        if draft.changes_definitions() {
+            self.services_version += 1;
+            warnings::log_new_mistakes(&self.local, &draft, &mut self.effects);
+        }
         items.extend(draft.heartbeats.iter().map(|(id, ..)| Item::check(id)));
         self.effects.extend(draft.unexposed.into_iter().map(|check_id| Effect::Log(Notice::NotExposed { check_id })));
         self.local = draft.local;

@@ -592,3 +592,19 @@ fn a_removal_gets_its_own_commit_after_one_with_new_files_has_failed() {
     rig.input(Input::Committed(Err(Failure { reason: "full".into(), may_persist: false })));
     assert_eq!((rig.answer(rig.tickets), rig.files.len()), ("ok".into(), 0));
 }
+
+#[test]
+fn a_mistake_is_logged_when_it_appears() {
+    let mut rig = Rig::new();
+    let web = |port: i64| register(json!({"Name": "web", "Port": port, "Check": {"CheckID": "c", "TTL": "1h"}}));
+    for port in [80, 70_000, 70_000] {
+        rig.ask(web(port));
+    }
+    rig.ask(reload(json!([{"Name": "db", "Check": {"CheckID": "c", "TTL": "1h"}}])));
+
+    let texts = [
+        "The port 70000 is not between 0 and 65535.",
+        r#"Another service has brought the check ID "c" too, so this one's check is now "c@web". Give each check its own ID."#,
+    ];
+    assert_eq!(rig.notices, texts.map(|text| Notice::Mistake { service_id: "web".into(), text: text.into() }));
+}

@@ -5,7 +5,7 @@ import { attempt, confirmed } from "../lib/ask.js";
 import { Filtered, pairs } from "../lib/filtered.js";
 import { counted, number } from "../lib/format.js";
 import { html, repeat } from "../lib/lit.js";
-import { glyphs } from "../lib/icons.js";
+import { glyphs, icon } from "../lib/icons.js";
 import { allTags, copyable, facts, header, mark, tags, urgency, worst } from "../lib/parts.js";
 import { to } from "../lib/router.js";
 import { nothing, partly } from "../lib/view.js";
@@ -18,7 +18,7 @@ import { serviceHeader, toServices } from "./service_tabs.js";
  *   Service: { ID: string, Service: string, Kind?: string, Tags: string[] | null, Address: string, Port: number,
  *     SocketPath?: string, Meta: Record<string, string> | null, Weights?: { Passing: number, Warning: number },
  *     Proxy?: { DestinationServiceID?: string }, EnableTagOverride?: boolean, Ports?: { Name: string, Port: number, Default: boolean }[] },
- *   Checks: Check[], Returned: boolean, Reasons: string[] }} Instance
+ *   Checks: Check[], Returned: boolean, Reasons: string[], Warnings?: string[] }} Instance
  */
 
 /** Instances that are shown at first; more follow on demand. */
@@ -198,6 +198,7 @@ class Service extends Filtered {
             ${instance.Returned ? "Returned: " : "Left out: "}${instance.Reasons.join("; ")}${this.exception(instance)}
           </span>
         </header>
+        ${instance.Warnings?.map((text) => html`<p class="note warning">${icon("warning")} <span>${text}</span></p>`)}
         ${isOpen ? this.details(instance) : null}
       </article>
     `;

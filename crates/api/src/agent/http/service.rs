@@ -1,11 +1,14 @@
 //! Services of this agent: list, show, register, deregister, maintenance.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use acl::{Need, Resource};
 use cluster::features::deregistration::DeregisterAnywhere;
 use http::header::HeaderName;
+use local::Local;
 use local::change::Change;
+use local::mistakes::{self, Instance, MistakeKind};
 use local::service::ServiceDefinition;
 use wire::duration::GoDuration;
 
@@ -115,6 +118,8 @@ async fn register(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply
     let supported = api.agent.cluster().require_support_for(definition.node_service());
     // One warning is enough: a single request must not fill the log.
     let warning = definition.port_warnings().next();
+    let id = definition.node_service().id;
+    let is_new = api.agent.local().service(&id).is_none();
     // Compat: a token in the definition is only used in configuration files.
     let token = caller.token.clone();
     let change = Change::RegisterService { definition: Box::new(definition), token, replace_checks };
@@ -126,7 +131,20 @@ async fn register(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply
     if let Some(warning) = warning {
         tracing::warn!(target: "agent", "{warning}");
     }
+    if let Some(client) = req.remote.filter(|_| is_new) {
+        warn_of_remote_registration(&api.agent.local(), &id, client.ip());
+    }
     Ok(reply)
+}
+
+/// The owner of the services logs all other mistakes. It does not know the client's address.
+fn warn_of_remote_registration(local: &Local, id: &str, client: IpAddr) {
+    let mut instance = Instance::registered(local, id, local.checks_of(id));
+    instance.registered_from = Some(client);
+
+    if let Some(mistake) = mistakes::find(&instance).iter().find(|it| it.kind == MistakeKind::RemoteRegistration) {
+        tracing::warn!(target: "agent", service = %id, "{}", mistake.text);
+    }
 }
 
 async fn deregister(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
