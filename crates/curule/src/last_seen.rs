@@ -21,7 +21,9 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 const LOOKS_PER_WRITE: u64 = 120;
 
 /// Refuses a server that last ran too long ago. One whose file is missing or damaged may start.
-pub(crate) fn check(runtime: &Runtime) -> Result<(), String> {
+///
+/// So may a sole voter: it has no peer to mistake, and no other server has newer data.
+pub(crate) fn check(runtime: &Runtime, node_id: &str) -> Result<(), String> {
     let Some(path) = path(runtime) else { return Ok(()) };
     let shown = path.display();
     let last_seen = match fs::read(&path) {
@@ -34,7 +36,8 @@ pub(crate) fn check(runtime: &Runtime) -> Result<(), String> {
         return Ok(());
     };
     let max = runtime.server_rejoin_age_max;
-    if now_s().saturating_sub(last_seen) <= max.to_std().as_secs() {
+    let is_recent = now_s().saturating_sub(last_seen) <= max.to_std().as_secs();
+    if is_recent || path.parent().is_some_and(|data_dir| server::is_sole_voter(data_dir, node_id)) {
         return Ok(());
     }
     Err(format!(

@@ -87,7 +87,7 @@ impl Role {
         identities: &Identities,
         client: RpcClient,
     ) -> Result<Self, String> {
-        last_seen::check(runtime)?;
+        last_seen::check(runtime, node_id)?;
         warn_without_certificate(runtime);
         let tls = identities.internal_rpc.clone();
         let mut config = server::Config { tasks, ..settings::server(runtime, node_id, tls.clone()) };

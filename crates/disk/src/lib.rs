@@ -71,6 +71,11 @@ pub fn open(data_dir: &Path) -> Result<Box<dyn LogStore>, StoreError> {
     Ok(Box::new(DiskLog::open(data_dir, RealFiles)?))
 }
 
+/// Reads Raft's configuration without opening the log.
+pub fn read_configuration(data_dir: &Path) -> Result<Option<Vec<u8>>, StoreError> {
+    configuration::read(data_dir)
+}
+
 /// Replaces a file in the data directory with an archive. Only its owner can read it.
 pub fn write_backup(data_dir: &Path, name: &str, archive: &[u8]) -> Result<(), StoreError> {
     let (path, scratch) = (data_dir.join(name), data_dir.join(format!("{name}.tmp")));

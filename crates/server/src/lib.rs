@@ -77,7 +77,7 @@ pub use crate::archive::{Archive, Extracted, extract_consul_archive, now_millis}
 pub use crate::error::Error;
 pub use crate::leadership::RaftServer;
 pub use crate::monitoring::TOKENS;
-pub use crate::recovery::commit_everything;
+pub use crate::recovery::{commit_everything, is_sole_voter};
 pub use crate::restore::Upload;
 pub use replica::founding::BootstrapOutcome;
 pub use replica::leader;

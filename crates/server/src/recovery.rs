@@ -179,6 +179,16 @@ pub fn commit_everything(store: &mut dyn LogStore, configuration: &Configuration
     store.set_configuration(configuration.encode()).map_err(|error| error.to_string())
 }
 
+/// Whether the stored configuration has no other voter than this server. `false` if it cannot be read.
+#[must_use]
+pub fn is_sole_voter(data_dir: &Path, node_id: &str) -> bool {
+    let stored = disk::read_configuration(data_dir).ok().flatten();
+    let Some(configuration) = stored.and_then(|bytes| Configuration::decode(&bytes)) else { return false };
+
+    let voters = configuration.peers.iter().filter(|(_, peer)| peer.voter);
+    voters.map(|(number, _)| *number).eq([number_of(node_id)])
+}
+
 #[cfg(test)]
 mod tests {
     use std::path::Path;

@@ -134,7 +134,8 @@ pub static AGENT: Schema = Schema {
         boolean("server").about("the agent is a server, and stores the cluster's data"),
         text("server_name")
             .about("a name that `enable_agent_tls_for_checks` accepts; servers need `server.<datacenter>.<domain>`"),
-        text("server_rejoin_age_max").about("a server that was down for longer refuses to start"),
+        text("server_rejoin_age_max")
+            .about("a server that was down for longer refuses to start, unless it is the only voter"),
         whole("service", &SERVICE),
         sections("services", &SERVICE).about("several services, each with the keys of `service`"),
         text("session_ttl_min").about("the shortest TTL of a session; by default, 10 s"),

@@ -2,7 +2,7 @@
 
 use nix::sys::signal::Signal;
 
-use crate::fixture::client;
+use crate::fixture::{Fixture, client};
 use crate::harness::{Home, wait_until};
 
 #[test]
@@ -19,6 +19,24 @@ fn a_server_that_was_down_for_too_long_does_not_start() {
     home.start().crash();
     home.write("data/server_metadata.json", "");
     home.start();
+}
+
+#[test]
+fn after_any_pause_a_server_starts_only_if_it_has_no_peers() {
+    let long_ago = r#"{"last_seen_unix":1000000000}"#;
+
+    let home = Home::durable();
+    let server = home.start();
+    server.put("/v1/kv/kept", "value").status(200);
+    server.crash();
+    home.write("data/server_metadata.json", long_ago);
+    home.start().get("/v1/kv/kept?raw").expect(200, "value");
+
+    let mut servers = Fixture::servers(2).start_for_faults();
+    let (home, server) = servers.pop().unwrap();
+    server.crash();
+    home.write("data/server_metadata.json", long_ago);
+    assert!(home.refused().contains("server_rejoin_age_max"));
 }
 
 #[test]
