@@ -1,11 +1,13 @@
 //! `/v1/catalog`.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use cluster::features::external::Heartbeat;
 use state::Command;
 use state::catalog::{
     CatalogGatewayServices, CatalogListNodes, CatalogListServices, CatalogNodeServiceList, CatalogNodeServices,
-    CatalogServiceNodes, DeregisterRequest, NodeQuery, NodesQuery, RegisterRequest, ServiceQuery,
+    CatalogServiceNodes, DeregisterRequest, NodeQuery, NodeService, NodesQuery, RegisterRequest, ServiceQuery,
 };
 
 use crate::Api;
@@ -244,6 +246,7 @@ async fn node(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Fa
     serve_query(api, req, caller, &options, &query, key.as_deref(), |mut found| {
         if let Some(found) = &mut found {
             found.services.retain(|_, service| filter.keeps(&**service));
+            found.services.values_mut().for_each(show_default_port);
         }
         Ok(Rendered::json(&found))
     })
@@ -262,7 +265,16 @@ async fn node_services(api: &Api, req: &mut Request, caller: &Caller) -> Result<
     let key = answer_key(req, "node-services");
     serve_query(api, req, caller, &options, &query, key.as_deref(), |mut found| {
         filter.retain_arcs(&mut found.services);
+        found.services.iter_mut().for_each(show_default_port);
         Ok(Rendered::json(&found))
     })
     .await
+}
+
+/// Only HTTP responses get this. An agent compares the stored form with its own.
+fn show_default_port(service: &mut Arc<NodeService>) {
+    let port = service.default_port();
+    if service.port != port {
+        Arc::make_mut(service).port = port;
+    }
 }

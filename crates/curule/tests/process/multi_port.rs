@@ -36,6 +36,8 @@ fn ports_survive_syncs_restarts_and_archives() {
     for path in ["/v1/catalog/service/web?filter=ServicePort==80", "/v1/health/service/web?filter=Service.Port==80"] {
         assert_eq!(client.get(path).status(200).contains("9001").json(), server.get(path).json());
     }
+    assert_eq!(client.get("/v1/catalog/node/c1").json()["Services"]["web"]["Port"], 80);
+    assert_eq!(client.get("/v1/catalog/node-services/c1").json()["Services"][0]["Port"], 80);
     let archive = server.get("/v1/snapshot").status(200).body;
 
     // Anti-entropy repairs a change of nothing but a port.
