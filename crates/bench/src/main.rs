@@ -48,6 +48,7 @@ fn main() -> Result<()> {
         Some("production") => runtime.block_on(production::run(&arguments[1..])),
         Some("registrations") => runtime.block_on(production::registrations::run(&arguments[1..])),
         Some("options") => runtime.block_on(options::run(arguments.get(1).map(String::as_str))),
+        Some("crashes") => runtime.block_on(reaction::crashes(arguments.get(1).map(String::as_str))),
         Some("reaction") => runtime.block_on(reaction::run(arguments.get(1).map(String::as_str))),
         Some("mesh") => runtime.block_on(mesh::run(&arguments[1..])),
         Some(name) if name.starts_with('-') => bail!("figures are chosen by name, there are no flags: {name}"),

@@ -25,7 +25,7 @@ const SERVERS: usize = 3;
 /// The client agents: one has the services, and the application asks the other.
 const HOST: usize = 3;
 const READER: usize = 4;
-const SERVICES: u16 = 4;
+const SERVICES: u16 = 20;
 const POLL: Duration = Duration::from_millis(10);
 const WAIT_MAX: Duration = Duration::from_secs(120);
 /// The time for a restarted server to take part again.
@@ -36,6 +36,7 @@ const SPAN: Duration = Duration::from_secs(2);
 const ETCD_PATIENCE: Duration = Duration::from_millis(100);
 
 const CRASH: &str = "a service crashes";
+const CRASH_LIMIT_MS: f64 = 1300.0;
 const RETURN: &str = "it returns";
 const FAULTS: [(&str, Signal, &str); 3] = [
     ("the leader gets SIGTERM", Signal::SIGTERM, "< 1"),
@@ -45,7 +46,23 @@ const FAULTS: [(&str, Signal, &str); 3] = [
 
 type Samples = BTreeMap<String, Vec<Duration>>;
 
-/// The argument is a Consul binary.
+/// A service crashes and returns. The argument is a Consul binary.
+pub(crate) async fn crashes(consul: Option<&str>) -> Result<()> {
+    let [mut gone, mut back] = measure_crashes(&binary()?).await?;
+    let slowest = percentile(&mut gone, 100);
+    let ours = [(CRASH, percentile(&mut gone, 50)), (RETURN, percentile(&mut back, 50))];
+
+    println!("{HEADING}");
+    println!("{}", Row::at_most(format!("{CRASH}: the slowest round"), "ms", slowest, CRASH_LIMIT_MS));
+    let Some(consul) = consul else { return Ok(()) };
+
+    for ((event, own), mut theirs) in ours.into_iter().zip(measure_crashes(Path::new(consul)).await?) {
+        println!("{}", Row::ratio(format!("{event}, beside Consul"), "ms", own, percentile(&mut theirs, 50), "< 1"));
+    }
+    Ok(())
+}
+
+/// The leader is lost. The argument is a Consul binary.
 pub(crate) async fn run(consul: Option<&str>) -> Result<()> {
     let ours = measure(&binary()?).await?;
     let consul = match consul {
@@ -64,9 +81,6 @@ pub(crate) async fn run(consul: Option<&str>) -> Result<()> {
     };
 
     println!("{HEADING}");
-    for event in [CRASH, RETURN] {
-        print(event, ("Consul", &consul), "≤ 0.05");
-    }
     for (fault, _, goal) in FAULTS {
         print(&format!("{fault}: writes"), ("etcd", &etcd), goal);
         print(&format!("{fault}: writes"), ("Consul", &consul), "");
@@ -112,19 +126,30 @@ async fn time_until(what: &str, holds: impl AsyncFn() -> bool) -> Result<Duratio
     bail!("not so after {WAIT_MAX:?}: {what}")
 }
 
-async fn measure(binary: &Path) -> Result<Samples> {
-    let binary = &std::path::absolute(binary)?;
+async fn start_all(binary: &Path) -> Result<Servers> {
     let mut agents = Servers { children: Vec::new(), addresses: Vec::new(), dir: here()? };
     for at in 0..=READER {
         agents.children.push(start(binary, agents.dir(), at)?);
     }
+
     time_until("the servers are found", async || instances("consul").await == Some(SERVERS)).await?;
+    Ok(agents)
+}
+
+/// The times until a crashed service is gone, and until it is back.
+async fn measure_crashes(binary: &Path) -> Result<[Vec<Duration>; 2]> {
+    let _agents = start_all(&std::path::absolute(binary)?).await?;
+    let rounds = try_join_all((0..SERVICES).map(crash_and_return)).await?;
+
+    let (gone, back) = rounds.into_iter().unzip();
+    Ok([gone, back])
+}
+
+async fn measure(binary: &Path) -> Result<Samples> {
+    let binary = &std::path::absolute(binary)?;
+    let mut agents = start_all(binary).await?;
 
     let mut samples = Samples::new();
-    for (event, took) in try_join_all((0..SERVICES).map(crash_and_return)).await?.concat() {
-        samples.entry(event.to_owned()).or_default().push(took);
-    }
-
     for (fault, signal, _) in FAULTS.into_iter().cycle().take(FAULTS.len() * ROUNDS) {
         let leader = settled_leader().await?;
         let write = async || call(address(READER), "PUT", "/v1/kv/key", "value").await.is_some();
@@ -141,28 +166,25 @@ async fn measure(binary: &Path) -> Result<Samples> {
     Ok(samples)
 }
 
-async fn crash_and_return(number: u16) -> Result<Vec<(&'static str, Duration)>> {
+/// Each service crashes once, because a port that keeps returning loses its extra runs.
+async fn crash_and_return(number: u16) -> Result<(Duration, Duration)> {
     let name = format!("web{number}");
     let target = SocketAddr::new(address(HOST).ip(), 9000 + number);
     let definition = json!({"Name": name, "Check": {"TCP": target, "Interval": "5s"}}).to_string();
     let is_found = async |count| instances(&name).await == Some(count);
     let pause = || sleep(Duration::from_millis(rand::random_range(2000..7000)));
 
-    let mut listener = TcpListener::bind(target).await?;
+    let listener = TcpListener::bind(target).await?;
     call(address(HOST), "PUT", "/v1/agent/service/register", &definition).await.context("the registration fails")?;
     time_until("the service is found", async || is_found(1).await).await?;
 
-    let mut samples = Vec::new();
-    for _ in 0..ROUNDS {
-        pause().await;
-        drop(listener);
-        samples.push((CRASH, time_until(CRASH, async || is_found(0).await).await?));
+    pause().await;
+    drop(listener);
+    let gone = time_until(CRASH, async || is_found(0).await).await?;
 
-        pause().await;
-        listener = TcpListener::bind(target).await?;
-        samples.push((RETURN, time_until(RETURN, async || is_found(1).await).await?));
-    }
-    Ok(samples)
+    pause().await;
+    let _listener = TcpListener::bind(target).await?;
+    Ok((gone, time_until(RETURN, async || is_found(1).await).await?))
 }
 
 async fn settled_leader() -> Result<usize> {

@@ -120,13 +120,13 @@ fn with_claims(page: &str, results: &Results<'_>) -> Result<String> {
     const KILLED: &str = "the leader is killed: writes, beside Consul";
 
     let percent = |figure| anyhow::Ok((100.0 * extremes(results, "requests", figure, RATIO)?.1).ceil());
-    let seconds = |figure| anyhow::Ok((extremes(results, "reaction", figure, OURS)?.1 / 100.0).ceil() / 10.0);
+    let seconds = |table, figure| anyhow::Ok((extremes(results, table, figure, OURS)?.1 / 100.0).ceil() / 10.0);
     let seconds_of_peer = (extremes(results, "reaction", KILLED, PEER)?.0 / 1000.0).floor();
     let claims = [
         ("for a health lookup", OURS, format!("at most {}%", percent("health/service")?)),
         ("memory under load", OURS, format!("at most {}%", percent("memory of")?)),
-        ("a crashed service", OURS, format!("in about {} s", seconds("a service crashes")?)),
-        ("a killed leader", OURS, format!("in about {} s", seconds(KILLED)?)),
+        ("a crashed service", OURS, format!("in about {} s", seconds("crashes", "a service crashes, beside")?)),
+        ("a killed leader", OURS, format!("in about {} s", seconds("reaction", KILLED)?)),
         ("a killed leader", PEER, format!("in over {seconds_of_peer} s")),
     ];
 
