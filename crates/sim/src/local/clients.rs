@@ -14,7 +14,7 @@ use wire::duration::GoDuration;
 
 pub(super) const SERVICES: [&str; 3] = ["a", "b", "c"];
 /// The ID of a check that different services use.
-const SHARED: &str = "shared";
+pub(super) const SHARED: &str = "shared";
 pub(super) const TTL_SECONDS: i64 = 40;
 /// The service of the configuration file.
 pub(super) const CONFIGURED: &str = "file";
@@ -49,6 +49,10 @@ pub(super) fn configured(version: i64) -> ServiceDefinition {
 
 pub(super) struct Clients {
     pub last_version: i64,
+    /// The service that may have the shared check.
+    pub holder: Option<&'static str>,
+    /// Other services use its ID at the same time.
+    pub has_twins: bool,
     /// The agent's token may read services. Otherwise it cannot find moved checks or overridden tags after a restart.
     pub agent_reads_services: bool,
 }
@@ -58,7 +62,10 @@ impl Clients {
         let (id, token) = (service.to_owned(), String::new());
         let change = match rng.random_range(0..20) {
             0..6 => return self.registration(service, rng),
-            6..9 => return (Change::DeregisterService { id, expected: None }, Intent::Version(None)),
+            6..9 => {
+                self.holder = self.holder.filter(|holder| *holder != service);
+                return (Change::DeregisterService { id, expected: None }, Intent::Version(None));
+            }
             9..16 => {
                 let status = *[Status::Passing, Status::Passing, Status::Warning, Status::Critical]
                     .choose(rng)
@@ -88,8 +95,10 @@ impl Clients {
     fn registration(&mut self, service: &'static str, rng: &mut StdRng) -> (Change, Intent) {
         self.last_version += 1;
         let version = self.last_version;
-        let shares = self.agent_reads_services && rng.random_ratio(1, 3);
+        let may_share = self.has_twins || self.holder.is_none_or(|holder| holder == service);
+        let shares = self.agent_reads_services && may_share && rng.random_ratio(1, 3);
         let guard_id = if shares { SHARED.to_owned() } else { format!("{service}:{}", rng.random_range(0..3)) };
+        self.holder = if shares { Some(service) } else { self.holder };
         let other_name = format!("{service}-new");
         let name = if rng.random_ratio(1, 6) { other_name.clone() } else { service.to_owned() };
         // A token for one name cannot rename the service in place. The agent has to find that out after a restart.

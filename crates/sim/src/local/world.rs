@@ -21,7 +21,7 @@ use state::catalog::Node;
 
 use super::Planted;
 use super::catalog::{Catalog, NODE};
-use super::clients::{Clients, Intent, SERVICES, configured, ttl_id};
+use super::clients::{Clients, Intent, SERVICES, SHARED, configured, ttl_id};
 use super::disk::{Condition, SimDisk};
 use super::oracle::{Oracle, definitions};
 use crate::cluster::figures::{self, Counter, Figures};
@@ -167,7 +167,7 @@ impl World {
             well_since: Some(Duration::ZERO),
             may_have_strays: false,
             had_disk_fault: false,
-            clients: Clients { last_version: 0, agent_reads_services },
+            clients: Clients { last_version: 0, holder: None, has_twins: seed % 4 == 1, agent_reads_services },
             configured: None,
             last_ticket: 0,
             oracle: Oracle::new(),
@@ -511,7 +511,10 @@ impl World {
         self.life += 1;
         self.process = Process::start(&self.disk, self.planted, self.configured, self.now);
         self.later(Duration::ZERO, AgentEvent::Flush);
-        self.oracle.restarted(self.process.owner.local(), self.now);
+        let local = self.process.owner.local();
+        let holder = local.check(SHARED).map(|own| own.check.service_id.as_str());
+        self.clients.holder = SERVICES.into_iter().find(|service| Some(*service) == holder);
+        self.oracle.restarted(local, self.now);
     }
 
     fn require_settled(&mut self) {
