@@ -1,0 +1,1 @@
+"""Tests of the comparison and of the measurements. They start no agent."""
