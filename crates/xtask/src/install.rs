@@ -2,7 +2,7 @@
 //!
 //! Invariants: no package that the machine already has is upgraded or removed.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, Result, bail};
@@ -65,14 +65,36 @@ pub(crate) fn unpack(program: &str, packages: &[&str]) -> Result<()> {
     if dir.join("usr").exists() || succeeds(Command::new(program).arg("--version")) {
         return Ok(());
     }
+
+    let _ = run(Command::new("apt-get").args(["update", "-qq"]));
+    extract(program, packages, &dir)
+}
+
+/// Unpacks a package and the dependencies that the machine lacks, because installing it could start a service.
+/// Returns the root of the files, or `None` if the machine has the program.
+pub(crate) fn unpack_server(program: &str, package: &str) -> Result<Option<PathBuf>> {
+    if succeeds(Command::new("sh").args(["-c", r#"PATH="$PATH:/usr/sbin" command -v "$0""#, program])) {
+        return Ok(None);
+    }
+
+    let dir = Path::new("target").join(program);
+    if !dir.join("usr").exists() {
+        let _ = run(Command::new("apt-get").args(["update", "-qq"]));
+        let simulate = ["install", "--simulate", "--reinstall", "--no-install-recommends", package];
+        let plan = output(Command::new("apt-get").args(simulate))?;
+        extract(program, &planned_packages(&plan), &dir)?;
+    }
+    Ok(Some(dir))
+}
+
+fn extract(program: &str, packages: &[&str], dir: &Path) -> Result<()> {
     eprintln!("==> {program} is missing; unpacking it into {}", dir.display());
     std::fs::create_dir_all("target")?;
     // An interrupted run must not leave half of it behind.
     let new = tempfile::tempdir_in("target")?;
-    let _ = run(Command::new("apt-get").args(["update", "-qq"]));
     let script = r#"apt-get download -qq "$@" && for deb in *.deb; do dpkg-deb --extract "$deb" root || exit; done"#;
     run(Command::new("sh").args(["-c", script, "sh"]).args(packages).current_dir(&new))?;
-    let _ = std::fs::remove_dir_all(&dir);
+    let _ = std::fs::remove_dir_all(dir);
     Ok(std::fs::rename(new.path().join("root"), dir)?)
 }
 
@@ -112,6 +134,11 @@ pub(crate) fn install(package: &str, reason: &str) -> Result<()> {
     run(apt("--yes").arg("-qq"))
 }
 
+/// The packages that a plan of `apt-get --simulate` installs.
+fn planned_packages(plan: &str) -> Vec<&str> {
+    plan.lines().filter_map(|line| line.strip_prefix("Inst ")?.split(' ').next()).collect()
+}
+
 /// The installed packages that a plan of `apt-get --simulate` replaces or removes.
 fn changed_packages(plan: &str) -> Vec<&str> {
     let changed = plan.lines().filter_map(|line| match line.split(' ').collect::<Vec<_>>()[..] {
@@ -126,12 +153,13 @@ fn changed_packages(plan: &str) -> Vec<&str> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn upgrades_and_removals_are_found_in_a_plan() {
+    fn installations_upgrades_and_removals_are_found_in_a_plan() {
         let plan = "Reading state information...\n\
                     Inst systemd [252.38-1~deb12u1] (252.39-1~deb12u2 Debian:12.13/oldstable [amd64]) []\n\
                     Inst systemd-container (252.39-1~deb12u2 Debian:12.13/oldstable [amd64]) [systemd:amd64 ]\n\
                     Remv ntp [1:4.2.8p15]\n\
                     Conf systemd (252.39-1~deb12u2 Debian:12.13/oldstable [amd64])\n";
         assert_eq!(super::changed_packages(plan), ["systemd", "ntp"]);
+        assert_eq!(super::planned_packages(plan), ["systemd", "systemd-container"]);
     }
 }

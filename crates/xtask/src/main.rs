@@ -5,6 +5,7 @@
 mod cargo_install;
 mod cross;
 mod deny;
+mod everyday;
 mod fuzz;
 mod install;
 mod manual;
@@ -36,7 +37,7 @@ const USAGE: &str = "Usage: cargo xtask <command>
 
   test                      the Rust tests that this machine can run, and discovery with python-consul and grpcio
   tools                     installs the programs that more of those tests need; as root, also Debian packages
-  ci                        all other checks: lint, python, twin, storm, moving, ui, manual, and the installation from git
+  ci                        all other checks: lint, python, twin, everyday, storm, moving, ui, manual, the installation from git
   lint                      format, Clippy, types and lints of Python, the workflows, and the dependencies
   fix                       formats, and applies what clippy can fix by itself
   package [binary]          builds a tarball, a Debian package and a container image into target/packages
@@ -50,6 +51,7 @@ const USAGE: &str = "Usage: cargo xtask <command>
   properties [cases] [seed] property tests with other inputs than `test` uses (default: 10000 cases, a new seed)
   sim [seeds] [first]       simulates clusters and how they begin (default: 100 seeds, from 1), and breaks rules on purpose
   storm [options]           real clusters under load and faults, by seed; `--help` lists the options
+  everyday [options]        real programs on ordinary days, compared with Consul; `--help` lists the options
   upgrade <commit>          upgrades clusters under load from that commit, in every order, and goes back once
   deny                      checks the dependencies: licences, bans, sources, advisories
   python                    the Python clients
@@ -95,6 +97,7 @@ fn main() -> ExitCode {
         ["fuzz", ref rest @ ..] => fuzz::run(rest),
         ["properties", ref rest @ ..] => properties::run(rest),
         ["sim", ref rest @ ..] => sim::run(rest),
+        ["everyday", ref rest @ ..] => everyday::with_options(rest),
         ["storm", ref rest @ ..] => storm::with_options(rest),
         _ => {
             eprint!("{USAGE}");

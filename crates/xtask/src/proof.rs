@@ -7,11 +7,11 @@ use anyhow::{Result, bail, ensure};
 
 use crate::step::{Steps, at_low_priority, cargo, output, run, succeeds};
 use crate::tally::Tally;
-use crate::{cargo_install, deny, install, manual, moving, python, rust_tests, storm, twin, ui};
+use crate::{cargo_install, deny, everyday, install, manual, moving, python, rust_tests, storm, twin, ui};
 
 const ONLY_IN_CI: &str = "only `.ci/run` has: lints and type checks, the tests that need more programs, py-consul, \
-                          a slow and full disk, random operations, clusters under faults, real Consul, browsers, \
-                          the manual, the packages, and the installation from git";
+                          a slow and full disk, random operations, ordinary days, clusters under faults, \
+                          real Consul, browsers, the manual, the packages, and the installation from git";
 
 type Check = fn(&mut Steps, &mut Tally) -> Result<()>;
 
@@ -33,17 +33,25 @@ pub(crate) fn tools() {
 
 /// The tests with agents mostly wait. So the two long compilations run beside them, in the time that they leave.
 pub(crate) fn ci() -> Result<()> {
-    let checks: [Check; 7] = [
+    let checks: [Check; 8] = [
         quick_lints,
         python::others,
         twin::check,
+        everyday::check,
         storm::check,
         |steps, tally| moving::check("", steps, tally),
         ui::check,
         |steps, tally| manual::check("", steps, tally),
     ];
-    let step_count =
-        2 + QUICK_LINT_STEPS + python::OTHER_STEPS + twin::STEPS + storm::STEPS + moving::STEPS + ui::STEPS + 1;
+    let step_count = 2
+        + QUICK_LINT_STEPS
+        + python::OTHER_STEPS
+        + twin::STEPS
+        + everyday::STEPS
+        + storm::STEPS
+        + moving::STEPS
+        + ui::STEPS
+        + 1;
     let (mut steps, mut tally) = (Steps::new(step_count), Tally::default());
     build(&mut steps, &mut tally)?;
     ensure_components()?;

@@ -177,10 +177,12 @@ pub(crate) fn lint() -> Result<()> {
     module("mypy --strict --ignore-missing-imports crates/xds/api tests/upgrades tests/elections")?;
     module("mypy --strict --exclude tests/twin/(unit|planted) tests/twin")?;
     module("mypy --strict --exclude tests/storm/unit tests/storm")?;
+    module("mypy --strict --ignore-missing-imports tests/everyday")?;
     module(
         "ruff check --no-cache tests/twin tests/storm tests/python/bad_disk tests/python/proxyless tests/platforms",
     )?;
-    module("ruff format --no-cache --check tests/twin tests/storm tests/platforms")
+    module("ruff check --no-cache tests/everyday")?;
+    module("ruff format --no-cache --check tests/twin tests/storm tests/everyday tests/platforms")
 }
 
 /// The interpreter of an environment that holds these packages; `modules` are what they provide.
