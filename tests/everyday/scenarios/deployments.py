@@ -18,6 +18,8 @@ from watches import Watch
 INTERVAL = 10
 # The time that a restart may need beyond its plan, on a busy machine.
 OVERRUN = 3
+# Curule ends a session when a port has been closed for 5 s. A restart of 3 s must stay below that to be judged.
+STRETCH_MAX = 1.5
 RELOADS = 3
 
 
@@ -26,7 +28,7 @@ def restart_between_runs(instance: Instance, seconds: float, rhythm: Rhythm) -> 
     next_run = rhythm.wait_for_gap(seconds + OVERRUN)
     took = instance.restart(seconds)
 
-    is_stretched = seconds < SHORT_RESTART_MAX < took
+    is_stretched = took > (SHORT_RESTART_MAX if seconds < SHORT_RESTART_MAX else seconds + STRETCH_MAX)
     is_as_planned = now() < next_run and not is_stretched
     if not is_as_planned:
         instance.timeline.excuse(instance.endpoint)
