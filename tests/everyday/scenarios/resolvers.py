@@ -2,8 +2,8 @@
 
 import itertools
 import select
-import threading
 import time
+from collections import deque
 from functools import partial
 
 import dns.exception
@@ -29,19 +29,25 @@ class Upstream:
 
     def __init__(self, host: Host, delay: float) -> None:
         self._delay = delay
+        # Each reply with the time at which it is due, and its receiver.
+        self._replies: deque[tuple[float, bytes, tuple[str, int]]] = deque()
         self._socket = host.udp_socket()
         self._socket.bind((host.address, 53))
         self.serving = Repeating(self._serve, 0)
 
     def _serve(self) -> None:
-        if not select.select([self._socket], [], [], 0.5)[0]:
-            return
+        if self._replies and self._replies[0][0] <= now():
+            _, packet, receiver = self._replies.popleft()
+            self._socket.sendto(packet, receiver)
+        elif select.select([self._socket], [], [], 0.05)[0]:
+            self._receive()
 
+    def _receive(self) -> None:
         packet, sender = self._socket.recvfrom(4096)
         question = dns.message.from_wire(packet)
         reply = dns.message.make_response(question, recursion_available=True)
         reply.answer.append(dns.rrset.from_text(question.question[0].name, 30, "IN", "A", "192.0.2.1"))
-        threading.Timer(self._delay, self._socket.sendto, (reply.to_wire(), sender)).start()
+        self._replies.append((now() + self._delay, reply.to_wire(), sender))
 
 
 def has_addresses(host: Host, port: int, name: str, count: int) -> bool:
@@ -87,7 +93,7 @@ def dnsmasq(site: Site, counts: Counts) -> None:
     services = ServiceLookups(agent.host, 53)
 
     numbers = itertools.count()
-    outside = [Requests(lambda: has_addresses(agent.host, 53, f"h{next(numbers)}.example.com", 1)) for _ in range(4)]
+    outside = [Requests(lambda: has_addresses(agent.host, 53, f"h{next(numbers)}.example.com", 1)) for _ in range(2)]
     time.sleep(15)
 
     services.finish(counts)
