@@ -120,7 +120,7 @@ def quick_restarts(site: Site, counts: Counts) -> None:
 
 
 def slow_restarts(site: Site, counts: Counts) -> None:
-    """Curule notices a restart of 3 s, so the first restarts cause more. They must die out."""
+    """Curule notices a restart of 3 s, so the first restarts cause more. They must die out within a minute."""
     # The first that is back finds the others missing. With equal times, that would depend on chance.
     group = Group.start(site, [2.5, 3, 3.5])
 
@@ -128,11 +128,12 @@ def slow_restarts(site: Site, counts: Counts) -> None:
     group.change_list()
     time.sleep(60)
 
+    began = now()
     before = group.handler_runs()
     time.sleep(INTERVAL + 5)
 
     counts.add(Count.LATE_HANDLER_RUNS, group.handler_runs() - before)
-    count_seconds(group.timeline, counts)
+    count_seconds(group.timeline, counts, since=began)
     group.finish(counts)
 
 
