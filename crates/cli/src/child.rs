@@ -28,6 +28,9 @@ pub fn command(words: &[String], shell: bool, environment: &Environment) -> Resu
 /// The arguments that make this binary execute another program: see [`become_bound`].
 pub const BOUND: [&str; 2] = ["lock", "-bound-to"];
 
+/// With these, systemd names the process for which its sockets and its watchdog are meant.
+const PROCESS_ID_VARIABLES: [&str; 2] = ["LISTEN_PID", "WATCHDOG_PID"];
+
 /// Wraps a command so that its process gets SIGTERM when this one ends, even by `kill -9` or for lack of memory. Only
 /// the new process itself can ask the kernel for that signal. So it starts as this binary (`itself`) and then executes
 /// the program. `None` if the program cannot be started: starting it directly gives the right error.
@@ -40,12 +43,21 @@ pub fn bound(command: &Command, itself: &str) -> Option<Command> {
     programs::is_startable(program).then_some(bound)
 }
 
-/// Replaces this process with another program, which gets SIGTERM when `parent` ends. Returns only if that fails, with
-/// the reason.
+/// Replaces this process with another program, which gets SIGTERM when `parent` ends. What systemd has passed to
+/// `parent` is passed on. Returns only if that fails, with the reason.
 pub fn become_bound(parent: u64, words: &[String]) -> String {
     let Some((program, arguments)) = words.split_first() else { return "need an executable to run".to_owned() };
     let mut command = std::process::Command::new(program);
     command.args(arguments);
+
+    for variable in PROCESS_ID_VARIABLES {
+        if std::env::var(variable).is_ok_and(|id| id.parse() == Ok(parent)) {
+            command.env(variable, std::process::id().to_string());
+        }
+    }
+    // Newer versions of systemd also name the process by this. It is optional.
+    command.env_remove("LISTEN_PIDFDID");
+
     match programs::become_bound(parent, command) {
         Some(error) => format!("Error starting handler: {}", start_refusal(words, &error)),
         None => "the process that started this one has ended".to_owned(),
