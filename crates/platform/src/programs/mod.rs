@@ -4,6 +4,7 @@
 mod init;
 #[cfg(unix)]
 mod launcher;
+mod supervised;
 #[cfg_attr(unix, path = "unix.rs")]
 #[cfg_attr(windows, path = "windows.rs")]
 mod system;
@@ -14,6 +15,7 @@ use std::process::ExitStatus;
 pub use self::init::supervise_as_init;
 #[cfg(unix)]
 pub use self::launcher::{command, is_startable, open_files_limit, prepare_process, raise_open_files, run_as_launcher};
+pub use self::supervised::{Event, Supervised};
 pub use self::system::{
     BINDING_BINARY, Child, Group, Output, SCRIPT_SUFFIX, become_bound, browser, exec_with_secret_file, exit_code,
     forward, pass_to_shell, run_main, shell, shell_quoted, spawn,

@@ -7,7 +7,7 @@ use std::task::Poll;
 use nix::sys::signal::Signal as Raw;
 use tokio::signal::unix::{self, SignalKind};
 
-use super::Signal;
+use super::{Signal, StopSignal};
 
 /// Signals that do not end a process by default: child status, job control, urgent data, terminal size.
 const HARMLESS: &[Raw] = &[
@@ -38,6 +38,20 @@ impl Signal {
             Signal::Interrupt => Raw::SIGINT,
             Signal::Terminate => Raw::SIGTERM,
             Signal::Replace => Raw::SIGUSR2,
+        }
+    }
+}
+
+impl StopSignal {
+    pub(crate) fn raw(self) -> Raw {
+        match self {
+            StopSignal::Terminate => Raw::SIGTERM,
+            StopSignal::Interrupt => Raw::SIGINT,
+            StopSignal::Quit => Raw::SIGQUIT,
+            StopSignal::Hangup => Raw::SIGHUP,
+            StopSignal::User1 => Raw::SIGUSR1,
+            StopSignal::User2 => Raw::SIGUSR2,
+            StopSignal::WindowChange => Raw::SIGWINCH,
         }
     }
 }
