@@ -106,6 +106,7 @@ pub struct Settings {
     encrypted: bool,
     path_prefix: String,
     token: Option<Secret>,
+    token_file: Option<String>,
     basic: Option<Secret>,
     datacenter: String,
     namespace: String,
@@ -133,6 +134,7 @@ impl Settings {
             encrypted: false,
             path_prefix: String::new(),
             token: Some(token).filter(|token| !token.is_empty()).map(|token| Secret(token.to_owned())),
+            token_file: None,
             basic: None,
             datacenter: String::new(),
             namespace: String::new(),
@@ -199,6 +201,7 @@ impl Settings {
             encrypted,
             path_prefix,
             token: token(parsed, environment)?,
+            token_file: token_file(parsed, environment),
             basic: env("CONSUL_HTTP_AUTH").map(|pair| Secret(pair.to_owned())),
             datacenter: parsed.text("datacenter").to_owned(),
             namespace: either("namespace", "CONSUL_NAMESPACE"),
@@ -221,20 +224,32 @@ impl Settings {
 
 /// The token. In order of precedence: `-token-file`, `-token`, `CONSUL_HTTP_TOKEN_FILE`, `CONSUL_HTTP_TOKEN`.
 fn token(parsed: &Parsed, environment: &Environment) -> Result<Option<Secret>, String> {
-    let set = |value: Option<&str>| value.filter(|value| !value.is_empty()).map(str::to_owned);
-    let env = |name: &str| set(environment.get(name).map(String::as_str));
-    let plain = set(parsed.given("token"));
-    let file =
-        set(parsed.given("token-file")).or_else(|| if plain.is_some() { None } else { env("CONSUL_HTTP_TOKEN_FILE") });
-    if let Some(file) = file {
-        let text = std::fs::read(&file)
-            .map_err(|error| format!("Error loading token file {file} : open {file}: {}", go::reason(&error)))?;
-        let text = hcl::decode(&text).map_err(|error| format!("Error loading token file {file} : {error}"))?;
-        if !text.trim().is_empty() {
-            return Ok(Some(Secret(text.trim().to_owned())));
-        }
-    }
-    Ok(plain.or_else(|| env("CONSUL_HTTP_TOKEN")).map(Secret))
+    let from_file = token_file(parsed, environment).map(|file| read_token(&file)).transpose()?.flatten();
+    let plain = filled(parsed.given("token")).or_else(|| filled(environment.get("CONSUL_HTTP_TOKEN")));
+    Ok(from_file.or(plain.map(Secret)))
+}
+
+fn token_file(parsed: &Parsed, environment: &Environment) -> Option<String> {
+    let has_token_flag = filled(parsed.given("token")).is_some();
+    let variable = environment.get("CONSUL_HTTP_TOKEN_FILE").filter(|_| !has_token_flag);
+    filled(parsed.given("token-file")).or_else(|| filled(variable))
+}
+
+/// `None` if the file is empty.
+fn read_token(file: &str) -> Result<Option<Secret>, String> {
+    let text = std::fs::read(file)
+        .map_err(|error| format!("Error loading token file {file} : open {file}: {}", go::reason(&error)))?;
+    let text = hcl::decode(&text).map_err(|error| format!("Error loading token file {file} : {error}"))?;
+    Ok(filled(Some(text.trim())).map(Secret))
+}
+
+fn filled(value: Option<impl Into<String>>) -> Option<String> {
+    value.map(Into::into).filter(|value| !value.is_empty())
+}
+
+/// A pipe can be read only once, and a second read might block.
+fn is_rereadable(path: impl AsRef<std::path::Path>) -> bool {
+    path.as_ref().is_file() || path.as_ref().is_dir()
 }
 
 /// A body as it is sent.
@@ -507,6 +522,23 @@ impl Client {
     pub(crate) fn with_token(&self, token: &str) -> Client {
         let token = (!token.is_empty()).then(|| Secret(token.to_owned()));
         Client { settings: Arc::new(Settings { token, ..Settings::clone(&self.settings) }), ..self.clone() }
+    }
+
+    /// A client with the token that is now in the token file. `None` if the file has no other token.
+    pub(crate) fn with_renewed_token(&self) -> Option<Client> {
+        let file = self.settings.token_file.as_deref().filter(|file| is_rereadable(file))?;
+        let Secret(token) = read_token(file).ok()??;
+        (!self.token().matches(&token)).then(|| self.with_token(&token))
+    }
+
+    /// A client that has read its TLS files again. `None` if it has none, or cannot read them.
+    pub(crate) fn with_renewed_certificates(&self) -> Option<Client> {
+        let tls = &self.settings.tls;
+        let files: Vec<_> = [&tls.ca_file, &tls.ca_path, &tls.cert_file, &tls.key_file].into_iter().flatten().collect();
+        if files.is_empty() || !files.into_iter().all(is_rereadable) {
+            return None;
+        }
+        Client::new(Settings::clone(&self.settings)).ok()
     }
 
     /// The token that requests are sent with; empty if there is none.

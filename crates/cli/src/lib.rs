@@ -139,6 +139,8 @@ pub type Validate = Box<dyn Fn(&ToValidate) -> Result<Vec<String>, String>>;
 pub struct ServiceDefinitions {
     pub warnings: Vec<String>,
     pub bodies: Vec<serde_json::Value>,
+    /// The checks that stand beside the services (`ID`, `ServiceID` …).
+    pub checks: Vec<serde_json::Value>,
 }
 
 /// Reads service definitions from configuration files.

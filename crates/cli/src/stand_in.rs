@@ -215,7 +215,7 @@ pub(crate) fn program() -> Program {
         expand_address: |text| Ok(text.to_owned()),
         read_services: Box::new(|paths| {
             let bodies = paths.iter().map(|path| serde_json::json!({ "Name": path, "Port": 80 })).collect();
-            Ok(ServiceDefinitions { warnings: vec!["take care".to_owned()], bodies })
+            Ok(ServiceDefinitions { warnings: vec!["take care".to_owned()], bodies, checks: Vec::new() })
         }),
         elsewhere: vec![("agent", "Runs an agent")],
         added: &[],

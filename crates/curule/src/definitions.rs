@@ -41,6 +41,15 @@ fn check(written: &Definition) -> Result<CheckDefinition, String> {
     Ok(definition)
 }
 
+/// The registration of a check, with a valid initial status.
+fn check_body(written: &Definition) -> Value {
+    let mut body = written.body();
+    if let Some(Value::String(written)) = body.get_mut("Status") {
+        *written = status(written);
+    }
+    body
+}
+
 /// The registration of a service, with valid initial statuses for its checks.
 fn service_body(written: &Definition) -> Value {
     fn settle(service: &mut Value) {
@@ -161,7 +170,8 @@ pub(crate) fn read_services(paths: &[String]) -> Result<ServiceDefinitions, Stri
     let loaded = config::load(&sources, &config::Host::of_this_process()).map_err(|error| error.to_string())?;
     let loaded = checked(loaded)?;
     let bodies = loaded.runtime.service_definitions.iter().map(service_body).collect();
-    Ok(ServiceDefinitions { warnings: loaded.warnings, bodies })
+    let checks = loaded.runtime.check_definitions.iter().map(check_body).collect();
+    Ok(ServiceDefinitions { warnings: loaded.warnings, bodies, checks })
 }
 
 #[cfg(test)]

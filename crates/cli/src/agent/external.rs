@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 use state::catalog::SERF_HEALTH;
 use state::health::external::NODE_KEY;
 
-use super::services::text_of;
+use super::definition::{Definition, text_of};
 use crate::client::{Path, Request};
 use crate::{CommandError, Exit, Invocation};
 
@@ -144,12 +144,19 @@ fn look_up(invocation: &mut Invocation<'_>, node: &str, words: &str) -> Result<(
     Ok((found, checks))
 }
 
-pub(super) fn register(invocation: &mut Invocation<'_>, bodies: &[Value]) -> Exit {
+pub(super) fn register(invocation: &mut Invocation<'_>, mut services: Vec<Definition>) -> Exit {
+    for service in &mut services {
+        for warning in service.drop_separate_checks(|written| check(written, json!({})).err()) {
+            invocation.io.complain(warning);
+        }
+    }
+
+    let bodies: Vec<Value> = services.iter().map(Definition::body).collect();
     let words = |body: &Value| format!("Error registering service {}", go::quote(text_of(body, "Name")));
     let all = bodies
         .iter()
         .map(|body| Registration::of(body, invocation).map_err(|fault| format!("{}: {fault}", words(body))));
-    for (registration, body) in all.collect::<Result<Vec<_>, _>>()?.into_iter().zip(bodies) {
+    for (registration, body) in all.collect::<Result<Vec<_>, _>>()?.into_iter().zip(&bodies) {
         let node = registration.node.clone();
         store(invocation, registration, &words(body))?;
         invocation.io.say(format_args!("Registered service: {} on node {node}", text_of(body, "Name")));

@@ -1,5 +1,6 @@
 //! Commands for a single agent: its members, its services, its state.
 
+mod definition;
 mod external;
 mod maintenance;
 mod members;

@@ -5,9 +5,13 @@
 use go::flags::{Flag, Kind};
 use serde_json::{Map, Value, json};
 
+use super::definition::{Definition, id_of, text_of};
 use super::external;
-use crate::client::{CLIENT, NAMESPACE, PARTITION, Path, Request, SERVER};
-use crate::{Command, CommandError, Exit, Invocation};
+use crate::client::{CLIENT, Failure, NAMESPACE, PARTITION, Path, Request, SERVER};
+use crate::{Command, CommandError, Exit, Invocation, ServiceDefinitions};
+
+/// Compat: this is no error in Consul, so scripts may rely on the exit code.
+const NO_SERVICE: &str = "Warning: the files define no service, so nothing has changed";
 
 const DEREGISTER_FLAGS: &[Flag] = &[
     Flag::new("id", Kind::Text, "ID of the service to deregister; instead of files."),
@@ -71,22 +75,24 @@ pub(super) const REGISTER: Command = Command {
     run: Some(register),
 };
 
-pub(super) fn text_of<'a>(body: &'a Value, name: &str) -> &'a str {
-    body.get(name).and_then(Value::as_str).unwrap_or_default()
-}
-
-/// The ID that the agent gives to this service.
-pub(super) fn id_of(body: &Value) -> &str {
-    Some(text_of(body, "ID")).filter(|id| !id.is_empty()).unwrap_or_else(|| text_of(body, "Name"))
-}
-
-pub(super) fn from_files(invocation: &mut Invocation<'_>) -> Result<Vec<Value>, CommandError> {
+/// Reads the files, and prints their warnings.
+fn read_files(invocation: &mut Invocation<'_>) -> Result<ServiceDefinitions, CommandError> {
     let read = (invocation.program.read_services)(&invocation.parsed.arguments);
     let definitions = read.map_err(|error| format!("Error: {error}"))?;
-    for warning in definitions.warnings {
+    for warning in &definitions.warnings {
         invocation.io.complain(warning);
     }
-    Ok(definitions.bodies)
+    Ok(definitions)
+}
+
+/// The services of the files, each with the checks that stand beside it.
+pub(super) fn from_files(invocation: &mut Invocation<'_>) -> Result<Vec<Definition>, CommandError> {
+    let ServiceDefinitions { bodies, checks, .. } = read_files(invocation)?;
+    let (services, warnings) = Definition::assemble(bodies, checks);
+    for warning in warnings {
+        invocation.io.complain(warning);
+    }
+    Ok(services)
 }
 
 fn deregister(invocation: &mut Invocation<'_>) -> Exit {
@@ -95,8 +101,12 @@ fn deregister(invocation: &mut Invocation<'_>) -> Exit {
         (true, true) => return Err("Service deregistration requires at least one argument or -id.".into()),
         (false, false) => return Err("Service deregistration requires arguments or -id, not both.".into()),
         (true, false) => vec![json!({ "ID": id })],
-        (false, true) => from_files(invocation)?,
+        (false, true) => read_files(invocation)?.bodies,
     };
+    if bodies.is_empty() {
+        invocation.io.complain(NO_SERVICE);
+    }
+
     let (anywhere, node) = (invocation.parsed.bool("anywhere"), invocation.parsed.text("node").to_owned());
     let is_external = invocation.parsed.bool("external");
     if anywhere && is_external {
@@ -130,28 +140,63 @@ fn deregister(invocation: &mut Invocation<'_>) -> Exit {
 fn register(invocation: &mut Invocation<'_>) -> Exit {
     let described = from_flags(invocation)?;
     let named = !text_of(&described, "Name").is_empty();
-    let bodies = match (invocation.parsed.arguments.is_empty(), named) {
+    let services = match (invocation.parsed.arguments.is_empty(), named) {
         (true, false) => return Err("Service registration requires at least one argument or flags.".into()),
         // Compat: Consul says -id where it means -name.
         (false, true) => return Err("Service registration requires arguments or -id, not both.".into()),
-        (true, true) => vec![described],
-        (false, false) => from_files(invocation)?,
+        (true, true) => vec![Definition::new(described)],
+        (false, false) => {
+            warn_of_ignored_flags(invocation);
+            from_files(invocation)?
+        }
     };
+    if services.is_empty() {
+        invocation.io.complain(NO_SERVICE);
+    }
+
     invocation.connect()?;
     if invocation.parsed.bool("external") {
-        return external::register(invocation, &bodies);
+        return external::register(invocation, services);
     }
     if !invocation.parsed.text("node").is_empty() {
         return Err("-node needs -external".into());
     }
-    for body in bodies {
-        let name = text_of(&body, "Name");
-        let words = format!("Error registering service {}", go::quote(name));
-        let request = Request::put("/v1/agent/service/register").json(&body);
-        invocation.ask(request.map_err(|failure| format!("{words}: {failure}"))?, &words)?;
-        invocation.io.say(format_args!("Registered service: {name}"));
-    }
+    services.iter().try_for_each(|service| register_at_agent(invocation, service))?;
     Ok(0)
+}
+
+/// Compat: Consul ignores them too, so a refusal could break a script.
+fn warn_of_ignored_flags(invocation: &mut Invocation<'_>) {
+    for flag in SERVICE_FLAGS.iter().map(|flag| flag.name) {
+        if invocation.parsed.given(flag).is_some() {
+            invocation.io.complain(format_args!("Warning: -{flag} is ignored, because the files define the services"));
+        }
+    }
+}
+
+fn register_at_agent(invocation: &mut Invocation<'_>, service: &Definition) -> Result<(), CommandError> {
+    let name = service.name();
+    let mut result = put(invocation, service)?;
+
+    if let Err(failure) = &result
+        && let Some((reduced, warning)) = service.without_refused_scripts(failure)
+    {
+        result = put(invocation, &reduced)?;
+        if result.is_ok() {
+            invocation.io.complain(warning);
+        }
+    }
+
+    result.map_err(|failure| format!("Error registering service {}: {failure}", go::quote(name)))?;
+    invocation.io.say(format_args!("Registered service: {name}"));
+    Ok(())
+}
+
+fn put(invocation: &mut Invocation<'_>, service: &Definition) -> Result<Result<(), Failure>, CommandError> {
+    match Request::put("/v1/agent/service/register").json(&service.body()) {
+        Ok(request) => Ok(invocation.attempt(request)?.map(drop)),
+        Err(failure) => Ok(Err(failure)),
+    }
 }
 
 /// The service described by the flags, with only the fields that they set.

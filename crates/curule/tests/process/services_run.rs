@@ -1,5 +1,10 @@
 //! `services run` registers a program while it runs, and takes it out of discovery before it stops it.
 
+mod addresses;
+mod files;
+mod processes;
+mod registration;
+
 use std::fs;
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt as _;
@@ -21,21 +26,52 @@ struct Run {
 impl Run {
     /// The script runs in `folder`. The run's errors go to the file `errors` there.
     fn start(home: &Home, http: SocketAddr, folder: &str, arguments: &[&str], script: &str) -> Run {
+        Run::spawn(home, folder, Run::command(&[], &http.to_string(), arguments, script))
+    }
+
+    /// `prefix` is a command that executes the run.
+    fn command(prefix: &[&str], agent: &str, arguments: &[&str], script: &str) -> Command {
+        let mut command = Command::new("env");
+        command
+            .arg("--default-signal")
+            .args(prefix)
+            .args([env!("CARGO_BIN_EXE_curule"), "services", "run"])
+            .arg(format!("-http-addr={agent}"))
+            .args(arguments)
+            .args(["--", "sh", "-c", script])
+            .stdin(Stdio::null());
+        command
+    }
+
+    fn spawn(home: &Home, folder: &str, mut command: Command) -> Run {
         let folder = home.path().join(folder);
         fs::create_dir(&folder).expect("it is new");
 
-        let child = Command::new("env")
-            .args(["--default-signal", env!("CARGO_BIN_EXE_curule"), "services", "run"])
-            .arg(format!("-http-addr={http}"))
-            .args(arguments)
-            .args(["--", "sh", "-c", script])
+        let child = command
             .current_dir(&folder)
-            .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(fs::File::create(folder.join("errors")).expect("the folder exists"))
             .process_group(0)
             .spawn();
         Run { child: child.expect("the binary was built"), folder }
+    }
+
+    #[track_caller]
+    fn await_file(&self, file: &str) {
+        wait_until(&format!("the program writes {file:?}"), || self.has(file));
+    }
+
+    #[track_caller]
+    fn await_message(&self, text: &str) {
+        wait_until(&format!("the run says {text:?}"), || self.errors().contains(text));
+    }
+
+    /// The process whose ID the program writes to this file.
+    #[track_caller]
+    fn process(&self, file: &str) -> Pid {
+        let read = || fs::read_to_string(self.folder.join(file)).ok()?.trim().parse().ok();
+        wait_until(&format!("the program writes {file:?}"), || read().is_some());
+        Pid::from_raw(read().expect("it was there"))
     }
 
     fn has(&self, file: &str) -> bool {
@@ -51,8 +87,13 @@ impl Run {
         killpg(Pid::from_raw(self.child.id().cast_signed()), signal).expect("it runs");
     }
 
+    fn has_ended(&mut self) -> bool {
+        self.child.try_wait().expect("it is our child").is_some()
+    }
+
+    #[track_caller]
     fn exit_code(&mut self) -> Option<i32> {
-        wait_until("the run ends", || self.child.try_wait().expect("it is our child").is_some());
+        wait_until("the run ends", || self.has_ended());
         self.child.wait().expect("it has ended").code()
     }
 }
@@ -71,6 +112,33 @@ fn instances(agent: &Process, query: &str) -> Vec<Value> {
     agent.get(format!("/v1/health/service/web?{query}")).json().as_array().expect("it is a list").clone()
 }
 
+fn check_ids(agent: &Process) -> Vec<String> {
+    let checks = agent.get("/v1/agent/checks").json();
+    let ids = checks.as_object().expect("it is a map").keys();
+    ids.filter(|id| !id.starts_with("_run:")).cloned().collect()
+}
+
+const ROOT: &str = "9b4c5f0e-6d0a-4d3a-8f0e-2f6f1f2c7a11";
+
+/// Starts an agent that denies by default.
+fn start_with_acls(home: Home) -> (Home, Process) {
+    let acl = format!(r#"acl {{ enabled = true default_policy = "deny" tokens {{ initial_management = {ROOT:?} }} }}"#);
+    let home = home.config(&acl);
+    let agent = home.start_alone();
+
+    let read_token = || agent.get("/v1/acl/token/self").header("X-Consul-Token", ROOT).send();
+    wait_until("the first token is there", || read_token().code == 200);
+    (home, agent)
+}
+
+/// Returns the accessor and the secret of a token with the service identity `web`.
+fn token_for_web(agent: &Process) -> [String; 2] {
+    let request = agent.put("/v1/acl/token", r#"{"ServiceIdentities": [{"ServiceName": "web"}]}"#);
+    let token = request.header("X-Consul-Token", ROOT).json();
+    ["AccessorID", "SecretID"].map(|field| token[field].as_str().expect("it has one").to_owned())
+}
+
+#[track_caller]
 fn await_passing(agent: &Process, port: u64) {
     wait_until("the instance passes", || instances(agent, "passing").iter().any(|it| it["Service"]["Port"] == port));
 }
@@ -89,7 +157,11 @@ fn the_instance_leaves_discovery_before_the_program_stops() {
         wait_until("the instance is critical", || instances(&agent, "passing").is_empty());
         assert_eq!((instances(&agent, "").len(), run.has("stopped")), (1, false));
 
-        run.signal(signal);
+        // A signal counts only once the first one is a second old.
+        wait_until("another signal ends the wait", || {
+            run.signal(signal);
+            run.has_ended()
+        });
         assert_eq!(run.exit_code(), Some(7));
         assert!(run.has("stopped") && instances(&agent, "").is_empty());
     }
@@ -201,7 +273,7 @@ fn bad_input_starts_no_program() {
     let agent = home.start();
     let script = home.write("script.hcl", r#"service { name = "web" check { args = ["true"] interval = "1s" } }"#);
     let script = script.to_str().unwrap();
-    let cases: [(&[&str], &str); 8] = [
+    let cases: [(&[&str], &str); 9] = [
         (&[script], "Scripts are disabled"),
         (&[script, script], "twice"),
         (&["-name=web", "-port=99999"], "between 0 and 65535"),
@@ -209,6 +281,7 @@ fn bad_input_starts_no_program() {
         (&["-name=web", "-check=/health"], "needs -port"),
         (&["-port=80", "web.hcl"], "-port needs -name"),
         (&["-name=web", "-drain=-1s"], "must not be negative"),
+        (&["-name=web", "-signal=STOP"], "-signal must be TERM"),
         (&["-name=web", "-meta=consul-key=1"], "Error registering service \"web\""),
     ];
 

@@ -85,11 +85,6 @@ impl Child {
         spawn(&mut command).map(Child)
     }
 
-    /// Like `dependent`, but in a [`Group`] of its own, which Ctrl-C does not reach. On Windows it does.
-    pub fn shielded(mut command: Command) -> io::Result<Child> {
-        spawn(command.process_group(0)).map(Child)
-    }
-
     /// `None` once it was waited for.
     #[must_use]
     pub fn id(&self) -> Option<u32> {
@@ -117,21 +112,11 @@ impl Child {
     }
 }
 
-/// A program of [`Child::with_output`] or [`Child::shielded`], and all that it has started.
+/// A program of [`Child::with_output`], and all that it has started.
 #[derive(Debug)]
 pub struct Group(Pid);
 
 impl Group {
-    /// Asks its programs to end. Windows cannot ask, and kills them.
-    pub fn terminate(&self) -> io::Result<()> {
-        Ok(killpg(self.0, Raw::SIGTERM)?)
-    }
-
-    #[must_use]
-    pub fn has_ended(&self) -> bool {
-        killpg(self.0, None).is_err()
-    }
-
     /// Fails if the group has ended by itself.
     pub fn kill(&self) -> io::Result<()> {
         Ok(killpg(self.0, Raw::SIGKILL)?)

@@ -139,10 +139,6 @@ impl Child {
         CommandWrap::from(command).wrap(KillOnDrop).wrap(JobObject).spawn().map(Child)
     }
 
-    pub fn shielded(command: Command) -> io::Result<Child> {
-        Child::dependent(command)
-    }
-
     #[must_use]
     pub fn id(&self) -> Option<u32> {
         self.0.id()
@@ -170,16 +166,6 @@ impl Child {
 pub struct Group(JobObjectHandle);
 
 impl Group {
-    pub fn terminate(&self) -> io::Result<()> {
-        self.kill()
-    }
-
-    /// Call it only after [`Group::terminate`], which leaves no program here.
-    #[must_use]
-    pub fn has_ended(&self) -> bool {
-        true
-    }
-
     pub fn kill(&self) -> io::Result<()> {
         self.0.terminate(1)
     }

@@ -3,33 +3,40 @@
 //! Invariants: the services leave discovery before the program is asked to stop. No failure of the agent stops a program
 //! that has started.
 
-mod definition;
+mod arguments;
+mod calls;
+mod dns_ttl;
+mod ports;
 mod presence;
+mod program;
+mod service;
 
 use std::cell::RefCell;
-use std::io::IsTerminal as _;
-use std::process::{ExitStatus, Stdio};
-use std::time::Duration;
 
 use futures_util::future::join_all;
 use go::flags::{Flag, Kind};
-use platform::programs::{self, Child};
-use platform::signals;
+use platform::{programs, signals};
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
 
-use self::presence::{CALL_TIMEOUT, Phase, Presence};
+use self::presence::{Phase, Presence};
+use self::program::Program;
+use self::service::Service;
 use super::services::SERVICE_FLAGS;
 use crate::client::{CLIENT, Client};
-use crate::{Command, Exit, Invocation, Io, child};
-
-const GROUP_POLL: Duration = Duration::from_millis(50);
+use crate::{Command, Exit, Invocation, Io};
 
 const FLAGS: &[Flag] = &[
     Flag::new("check", Kind::Text, "How to check the service: an HTTP path such as /health, a URL, or tcp."),
     Flag::new("interval", Kind::Duration, "The interval of that check.").or("2s"),
     Flag::new("drain", Kind::Duration, "How long the program goes on after its service has left discovery.").or("5s"),
-    Flag::new("grace", Kind::Duration, "How long the program may take to end after that, before it is killed.")
+    Flag::new(
+        "signal",
+        Kind::Text,
+        "The signal that stops the program: TERM (the default), INT, QUIT, HUP, USR1, USR2 or WINCH. nginx needs QUIT to complete \
+         its requests.",
+    )
+    .or("TERM"),
+    Flag::new("grace", Kind::Duration, "How long the program may take to end after its signal, before it is killed.")
         .or("30s"),
 ];
 
@@ -44,126 +51,46 @@ pub(super) const RUN: Command = Command {
     run: Some(run),
 };
 
-struct Program {
-    words: Vec<String>,
-    itself: Option<&'static str>,
-    drain: Duration,
-    grace: Duration,
-}
+/// Prints a line to stderr.
+type Complain<'a> = &'a dyn Fn(String);
 
 fn run(invocation: &mut Invocation<'_>) -> Exit {
-    if let Some(flag) = ["drain", "grace"].into_iter().find(|flag| invocation.duration(flag).nanos() < 0) {
-        return Err(format!("-{flag} must not be negative").into());
-    }
-
-    let words = definition::take_program(&mut invocation.parsed)?;
-    // The registration would replace a running instance with the same ID.
-    if let Some(name) = words.first().filter(|name| !programs::is_startable(name.as_ref())) {
-        return Err(format!("Error starting the program: {}", child::lookup_refusal(name)).into());
-    }
-
-    let services = definition::services(invocation)?.into_iter().map(Presence::new).collect();
-    let program = Program {
-        words,
-        itself: invocation.program.itself,
-        drain: invocation.duration("drain").to_std(),
-        grace: invocation.duration("grace").to_std(),
-    };
+    let program = arguments::program(invocation)?;
+    let services = arguments::services(invocation)?;
     invocation.block_on_with_io(async |client, io| serve(&program, services, &client, io).await)?
 }
 
-async fn serve(program: &Program, mut services: Vec<Presence>, client: &Client, io: &mut Io) -> Exit {
+async fn serve(program: &Program, services: Vec<Service>, client: &Client, io: &mut Io) -> Exit {
     // One listener from the start: a signal between two steps must not get lost.
     let mut signal = signals::ended_by();
     let io = &RefCell::new(io);
     let complain = &|line: String| io.borrow_mut().complain(line);
 
+    let ports: Vec<u16> = services.iter().flat_map(Service::ports).collect();
+    let names: Vec<String> = services.iter().map(|service| service.name().to_owned()).collect();
+    let mut services: Vec<_> = services.into_iter().map(|one| Presence::new(one, client.clone(), complain)).collect();
+
     let registered = tokio::select! {
-        results = join_all(services.iter_mut().map(|service| service.begin(client, complain))) => {
-            results.into_iter().collect()
-        }
+        results = join_all(services.iter_mut().map(Presence::begin)) => results.into_iter().collect(),
         _ = &mut signal => Err("Stopped before the program has started".to_owned()),
     };
 
-    let ended = match registered.and_then(|()| program.start(&io.borrow())) {
-        Ok(child) => {
+    let ended = match registered.and_then(|()| program.start(&io.borrow().environment)) {
+        Ok(running) => {
             let phase = watch::Sender::new(Phase::Serving);
-            let keeping =
-                join_all(services.iter_mut().map(|service| service.keep(client, phase.subscribe(), complain)));
+            let keeping = join_all(services.iter_mut().map(|service| service.keep(phase.subscribe())));
+            let advising = dns_ttl::warn(client, &names, program.drain, complain);
+
             tokio::select! {
-                ended = program.supervise(child, signal, &phase, complain) => ended.map_err(|error| go::reason(&error)),
-                _ = keeping => Err("There is no service to register".to_owned()),
+                ended = program.supervise(running, &ports, signal, &phase, complain) => {
+                    ended.map_err(|error| go::reason(&error))
+                }
+                _ = async { tokio::join!(keeping, advising) } => Err("There is no service to register".to_owned()),
             }
         }
         Err(error) => Err(error),
     };
 
-    join_all(services.iter().map(|service| service.end(client, complain))).await;
+    join_all(services.iter_mut().map(Presence::end)).await;
     Ok(programs::exit_code(ended?))
-}
-
-impl Program {
-    fn start(&self, io: &Io) -> Result<Child, String> {
-        let mut command = child::command(&self.words, false, &io.environment)?;
-        if let Some(bound) = self.itself.and_then(|itself| child::bound(&command, itself)) {
-            command = bound;
-        }
-
-        // The program is not in the foreground, so reading the terminal would stop it.
-        if std::io::stdin().is_terminal() {
-            command.stdin(Stdio::null());
-        }
-        let refusal = |error| format!("Error starting the program: {}", child::start_refusal(&self.words, &error));
-        Child::shielded(command).map_err(refusal)
-    }
-
-    /// Returns when the program has ended, by itself or after a signal.
-    async fn supervise(
-        &self,
-        mut child: Child,
-        signal: impl Future,
-        phase: &watch::Sender<Phase>,
-        complain: &dyn Fn(String),
-    ) -> std::io::Result<ExitStatus> {
-        let group = child.group();
-        let stop = async {
-            signal.await;
-            self.drain(phase).await;
-        };
-        tokio::select! {
-            ended = child.wait() => return ended,
-            () = stop => {}
-        }
-
-        // Signals fail only if the programs have just ended.
-        let _ = group.as_ref().map(programs::Group::terminate);
-        let all_ended = async {
-            let _ = child.wait().await;
-            // A shell may end at once, and leave its children to finish their requests.
-            while group.as_ref().is_some_and(|group| !group.has_ended()) {
-                sleep(GROUP_POLL).await;
-            }
-        };
-        if timeout(self.grace, all_ended).await.is_err() {
-            complain(format!("The program has not ended within {:?}; killing it", self.grace));
-            let _ = group.as_ref().map(programs::Group::kill);
-        }
-        child.wait().await
-    }
-
-    /// A second signal ends the wait.
-    async fn drain(&self, phase: &watch::Sender<Phase>) {
-        let second_signal = signals::ended_by();
-        phase.send_replace(Phase::Draining);
-
-        let waiting = async {
-            // Each service drops its receiver once it has told the agent, or has tried to.
-            let _ = timeout(CALL_TIMEOUT, phase.closed()).await;
-            sleep(self.drain).await;
-        };
-        tokio::select! {
-            () = waiting => {}
-            _ = second_signal => {}
-        }
-    }
 }
