@@ -39,11 +39,11 @@ impl Labels {
 
     fn push_folded(&mut self, byte: u8) {
         match byte {
-            b'.' | b' ' | b'\'' | b'@' | b';' | b'(' | b')' | b'"' | b'\\' => {
+            _ if is_plain(byte) => self.text.push(char::from(byte.to_ascii_lowercase())),
+            0x20..=0x7e => {
                 self.text.push('\\');
                 self.text.push(char::from(byte));
             }
-            0x21..=0x7e => self.text.push(char::from(byte.to_ascii_lowercase())),
             _ => {
                 self.text.push('\\');
                 for digit in [byte / 100, byte / 10 % 10, byte % 10] {
@@ -74,6 +74,16 @@ impl Labels {
     pub(crate) fn all(&self) -> &str {
         &self.text
     }
+}
+
+/// Whether a byte of a label needs no escape.
+fn is_plain(byte: u8) -> bool {
+    byte.is_ascii_graphic() && !matches!(byte, b'.' | b'\'' | b'@' | b';' | b'(' | b')' | b'"' | b'\\')
+}
+
+/// Whether labels can stand for this registered name. Its dots separate them.
+pub(crate) fn can_spell(registered: &str) -> bool {
+    registered.bytes().all(|byte| byte == b'.' || is_plain(byte))
 }
 
 /// The datacenter or peer to look in, and the port to look for.

@@ -7,6 +7,7 @@
 //! Invariants:
 //! - No request makes it panic, loop without a bound, or send more over UDP than the asker said it can take,
 //!   save a single record that is longer than that.
+//! - A reply that lacks answers has the TC flag, or its [`Limit`] is logged, unless `dns_config` asks for that.
 //! - Everything that is shown was asked for through an [`acl::Authorizer`].
 //! - Question and owner names are echoed with the letter case in which they came.
 //!
@@ -16,6 +17,7 @@
 
 mod answer;
 mod labels;
+mod limit;
 mod message;
 mod name;
 mod record;
@@ -25,5 +27,6 @@ mod settings;
 mod truncate;
 
 pub use answer::{Aliases, Context, Fetched, Handled, Outcome, Subject, Transport, answer};
+pub use limit::Limit;
 pub use serve::{Listeners, Sources, bind, grpc_method, inherit, serve};
 pub use settings::{BadAddress, RecursorStrategy, ServiceTtls, Settings, Soa, domain, recursor_address};

@@ -89,11 +89,7 @@ impl Reply {
     /// Compat: version and flags of the request are not echoed.
     fn write_edns(&self, request: &Request, octets: &mut Vec<u8>) {
         let Some(edns) = &request.edns else { return };
-        octets.push(0);
-        octets.extend_from_slice(&Rtype::OPT.to_int().to_be_bytes());
-        octets.extend_from_slice(&edns.udp_size.to_be_bytes());
-        octets.extend_from_slice(&[0; 4]);
-        let length_at = reserve_length(octets);
+        let length_at = begin_opt(edns.udp_size, octets);
         if let Some(subnet) = &edns.subnet {
             let failed = [Rcode::NXDOMAIN, Rcode::SERVFAIL, Rcode::REFUSED, Rcode::NOTIMP].contains(&self.rcode);
             let scope = if self.global || failed { 0 } else { subnet.netmask };
@@ -109,25 +105,40 @@ impl Reply {
     }
 }
 
+/// Writes an OPT record without options. Returns the place for [`fill_length`].
+fn begin_opt(udp_size: u16, octets: &mut Vec<u8>) -> usize {
+    octets.push(0);
+    octets.extend_from_slice(&Rtype::OPT.to_int().to_be_bytes());
+    octets.extend_from_slice(&udp_size.to_be_bytes());
+    octets.extend_from_slice(&[0; 4]);
+    reserve_length(octets)
+}
+
 /// Encodes the reply to an invalid request; `false` when nothing is to be sent.
 ///
-/// Compat: the flags are copied, and the question if there was one, but no OPT record.
+/// Compat: the flags are copied, and the question if there was one. Unlike Consul, we keep the OPT record
+/// (RFC 6891, section 7).
 pub(crate) fn write_refusal(refusal: Refusal, octets: &mut Vec<u8>) -> bool {
     const REPLY: u8 = 0x80;
     const OPCODE: u8 = 0x78;
     /// All but AA and Z.
     const REPEATED: [u8; 2] = [0x03, 0xb0];
     octets.clear();
-    let (Head([high, low, first, second]), opcode, rcode, question) = match refusal {
+    let (head, opcode, rcode, question) = match refusal {
         Refusal::Silent => return false,
-        Refusal::NotImplemented(head) => (head, head.0[2] & OPCODE, Rcode::NOTIMP, None),
+        Refusal::NotImplemented(head) => (head, head.id_and_flags[2] & OPCODE, Rcode::NOTIMP, None),
         Refusal::Malformed(head, question) => (head, 0, Rcode::FORMERR, question),
     };
+    let Head { id_and_flags: [high, low, first, second], udp_size } = head;
+
     octets.extend_from_slice(&[high, low]);
     octets.extend_from_slice(&[REPLY | opcode | first & REPEATED[0], second & REPEATED[1] | rcode.to_int()]);
-    octets.extend_from_slice(&[0, u8::from(question.is_some()), 0, 0, 0, 0, 0, 0]);
+    octets.extend_from_slice(&[0, u8::from(question.is_some()), 0, 0, 0, 0, 0, u8::from(udp_size.is_some())]);
     if let Some(question) = question {
         Writer::new(octets, false).question(&question);
+    }
+    if let Some(udp_size) = udp_size {
+        begin_opt(udp_size, octets);
     }
     true
 }

@@ -54,9 +54,14 @@ pub(crate) enum Refusal {
     Malformed(Head, Option<Question>),
 }
 
-/// The id and the flags of a request as sent.
+/// The parts of an invalid request that its reply repeats.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Head(pub(crate) [u8; 4]);
+pub(crate) struct Head {
+    /// As sent.
+    pub(crate) id_and_flags: [u8; 4],
+    /// From the OPT record, if one can be found.
+    pub(crate) udp_size: Option<u16>,
+}
 
 /// Code of the client subnet option.
 pub(crate) const CLIENT_SUBNET: u16 = 8;
@@ -69,14 +74,15 @@ const MAX_ADDITIONAL: u16 = 2;
 impl Request {
     pub(crate) fn parse(octets: &[u8]) -> Result<Self, Refusal> {
         let message = Message::from_octets(octets).map_err(|_| Refusal::Silent)?;
-        let head = Head(octets.first_chunk().copied().ok_or(Refusal::Silent)?);
+        let id_and_flags = octets.first_chunk().copied().ok_or(Refusal::Silent)?;
+        let head = || Head { id_and_flags, udp_size: udp_size(message) };
         let header = message.header();
         if header.qr() {
             return Err(Refusal::Silent);
         }
         let opcode = header.opcode();
         if opcode != Opcode::QUERY && opcode != Opcode::NOTIFY {
-            return Err(Refusal::NotImplemented(head));
+            return Err(Refusal::NotImplemented(head()));
         }
         let counts = message.header_counts();
         if counts.qdcount() != 1
@@ -84,15 +90,15 @@ impl Request {
             || counts.nscount() > MAX_AUTHORITY
             || counts.arcount() > MAX_ADDITIONAL
         {
-            return Err(Refusal::Malformed(head, None));
+            return Err(Refusal::Malformed(head(), None));
         }
-        let question = message.sole_question().map_err(|_| Refusal::Malformed(head, None))?;
+        let question = message.sole_question().map_err(|_| Refusal::Malformed(head(), None))?;
         let question =
             Question { name: question.qname().to_bytes(), rtype: question.qtype(), class: question.qclass() };
         let records = counts.ancount() + counts.nscount() + counts.arcount();
         let edns = match if records == 0 { Some(None) } else { edns(message) } {
             Some(edns) => edns,
-            None => return Err(Refusal::Malformed(head, Some(question))),
+            None => return Err(Refusal::Malformed(head(), Some(question))),
         };
         Ok(Request {
             id: header.id(),
@@ -119,6 +125,12 @@ fn edns(message: Message<&[u8]>) -> Option<Option<Edns>> {
         }
     }
     Some(edns)
+}
+
+/// The size in the OPT record of a message whose other parts may be invalid.
+fn udp_size(message: Message<&[u8]>) -> Option<u16> {
+    let mut records = message.additional().ok()?.map_while(Result::ok);
+    records.find(|record| record.rtype() == Rtype::OPT).map(|record| record.class().to_int())
 }
 
 impl Edns {

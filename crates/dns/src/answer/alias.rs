@@ -12,26 +12,33 @@ use domain::rdata::{A, Aaaa, Cname};
 use rand::Rng;
 
 use super::{Answerer, Found, Zone, ZoneQuestion};
+use crate::limit::Limit;
 use crate::record::{Content, Record};
 use crate::request::Question;
 
 /// The maximum number of records used from one upstream answer.
-const MAX_RECORDS: usize = 64;
-/// The maximum number of names outside the zone that are resolved for one request.
-const MAX_WANTED: usize = 16;
-/// The maximum number of aliases followed within the zone for one request. Each costs a lookup, and all instances of
-/// one service may lead to another service.
-const MAX_FOLLOWED: usize = 64;
+const MAX_RECORDS: u16 = 1024;
+/// The maximum number of names outside the zone that are resolved for one request. No reply has more SRV records.
+const MAX_WANTED: usize = 1024;
+/// The maximum number of aliases followed within the zone for one request.
+const MAX_FOLLOWED: usize = 1024;
+/// No alias is followed after this many instances. All instances of one service may lead to another large service.
+const MAX_EXAMINED: usize = 65536;
 
 /// The answers of upstream resolvers about names outside the zone.
 #[derive(Debug, Clone, Default)]
 pub struct Aliases {
     by_name: HashMap<Name<Bytes>, Vec<Record>>,
+    /// Whether an answer had more records than are stored.
+    is_partial: bool,
 }
 
 impl Aliases {
     /// Stores a resolver's answer about `name`. An unreadable or missing answer counts as empty.
     pub fn learn(&mut self, name: Name<Bytes>, answer: Option<&[u8]>) {
+        let message = answer.and_then(|answer| Message::from_slice(answer).ok());
+        self.is_partial |=
+            message.is_some_and(|message| message.header().tc() || message.header_counts().ancount() > MAX_RECORDS);
         self.by_name.insert(name, answer.and_then(read).unwrap_or_default());
     }
 }
@@ -39,7 +46,7 @@ impl Aliases {
 fn read(octets: &[u8]) -> Option<Vec<Record>> {
     let message = Message::from_octets(octets).ok()?;
     let mut records = Vec::new();
-    for record in message.answer().ok()?.take(MAX_RECORDS) {
+    for record in message.answer().ok()?.take(MAX_RECORDS.into()) {
         let record = record.ok()?;
         if record.class() != Class::IN {
             continue;
@@ -62,8 +69,9 @@ impl<R: Rng> Answerer<'_, R> {
         let zone = Zone::of(target, self.settings());
         if let Some(zone) = zone.filter(|zone| zone.name.len() < target.len()) {
             self.followed += 1;
-            let Some(depth) = depth.checked_sub(1).filter(|_| self.followed <= MAX_FOLLOWED) else {
-                tracing::error!(name = %target, "CNAME loop");
+            let is_affordable = self.followed <= MAX_FOLLOWED && self.examined <= MAX_EXAMINED;
+            let Some(depth) = depth.checked_sub(1).filter(|_| is_affordable) else {
+                self.limit = Some(Limit::Aliases);
                 return Vec::new();
             };
             // A question for IPv4 addresses gets no IPv6 addresses, and the other way round.
@@ -77,12 +85,18 @@ impl<R: Rng> Answerer<'_, R> {
             let _ = self.look_up(ZoneQuestion { question: &question, zone: &zone, depth }, &mut found);
             return found.answer;
         }
-        if let Some(known) = self.context.aliases.by_name.get(target) {
+
+        let aliases = self.context.aliases;
+        if let Some(known) = aliases.by_name.get(target) {
+            self.limit = self.limit.or(aliases.is_partial.then_some(Limit::Aliases));
             return known.clone();
         }
-        let more = self.wanted.len() < MAX_WANTED && !self.wanted.contains(target);
-        if more && !self.settings().recursors.is_empty() {
+
+        let is_new = !self.settings().recursors.is_empty() && !self.wanted.contains(target);
+        if is_new && self.wanted.len() < MAX_WANTED {
             self.wanted.push(target.clone());
+        } else if is_new {
+            self.limit = Some(Limit::Aliases);
         }
         Vec::new()
     }

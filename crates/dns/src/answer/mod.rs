@@ -30,6 +30,7 @@ pub(crate) use self::kept::{ReplyCache, ReplyTemplate};
 pub(crate) use self::service::trim;
 pub use self::source::Fetched;
 pub(crate) use self::source::{Freshness, Key, Known, Wanted, known, shared};
+use crate::limit::Limit;
 use crate::message::{self, Reply};
 use crate::name::Starts;
 use crate::record::Record;
@@ -67,6 +68,14 @@ pub enum Transport {
 pub struct Handled {
     pub outcome: Outcome,
     pub subject: Subject,
+    /// Why the reply is incomplete, for the log.
+    pub limit: Option<Limit>,
+}
+
+impl Handled {
+    pub(crate) fn new(outcome: Outcome, subject: Subject) -> Handled {
+        Handled { outcome, subject, limit: None }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,6 +90,12 @@ pub enum Outcome {
     Resolve(Vec<Name<Bytes>>, Rtype),
     /// The reply needs data from servers; nothing is written yet.
     Fetch,
+}
+
+impl Outcome {
+    pub(crate) fn needs_recursors(&self) -> bool {
+        matches!(self, Outcome::Recurse | Outcome::Resolve(..))
+    }
 }
 
 /// The category of a query, for metrics.
@@ -128,7 +143,7 @@ pub(crate) fn answer_once(
         Ok(request) => request,
         Err(refusal) => {
             let outcome = if message::write_refusal(refusal, reply) { Outcome::Reply } else { Outcome::Ignore };
-            return Handled { outcome, subject: Subject::Elsewhere };
+            return Handled::new(outcome, Subject::Elsewhere);
         }
     };
     let settings = context.settings;
@@ -143,6 +158,8 @@ pub(crate) fn answer_once(
         rng,
         wanted: Vec::new(),
         followed: 0,
+        examined: 0,
+        limit: None,
         any_order: false,
         needs_others: false,
     };
@@ -154,12 +171,11 @@ pub(crate) fn answer_once(
                 fail_recursion(&request, !settings.disable_compression, reply);
                 Outcome::Recurse
             } else {
-                // Compat: neither authoritative nor with an OPT record.
-                let request = Request { edns: None, ..request };
+                // Consul leaves out the OPT record here. systemd-resolved then stops using EDNS for all names.
                 Reply::new(Rcode::REFUSED).write(&request, !settings.disable_compression, reply);
                 Outcome::Reply
             };
-            Handled { outcome, subject: Subject::Elsewhere }
+            Handled::new(outcome, Subject::Elsewhere)
         }
     }
 }
@@ -227,6 +243,10 @@ struct Answerer<'a, R> {
     wanted: Vec<Name<Bytes>>,
     /// How many aliases were followed for this request.
     followed: usize,
+    /// How many instances were looked at for this request.
+    examined: usize,
+    /// Why records are missing.
+    limit: Option<Limit>,
     /// All orders of the answer's records are equally likely.
     any_order: bool,
     /// Another datacenter must be queried first.
@@ -280,13 +300,16 @@ impl<R: Rng> Answerer<'_, R> {
         }
         let subject = Subject::Domain(question.rtype);
         if self.needs_others {
-            return Handled { outcome: Outcome::Fetch, subject };
+            return Handled::new(Outcome::Fetch, subject);
         }
         reply.is_stale = self.context.fetched.is_some_and(Fetched::is_stale);
         let may_differ = self.any_order && reply.authority.is_empty() && reply.additional.is_empty();
         let addresses = may_differ.then(|| ReplyTemplate::addresses(&reply.answer, question)).flatten();
-        truncate::write(reply, self.request, self.context.transport, self.context.settings, octets);
-        *template = addresses.and_then(|addresses| ReplyTemplate::of(octets, addresses, question, subject));
+        let cut = truncate::write(reply, self.request, self.context, octets);
+        *template = addresses
+            .filter(|_| truncate::suits_all_clients(octets, cut))
+            .and_then(|addresses| ReplyTemplate::of(octets, addresses, question, subject));
+
         let outcome = if self.wanted.is_empty() {
             Outcome::Reply
         } else {
@@ -294,6 +317,6 @@ impl<R: Rng> Answerer<'_, R> {
             let rtype = if question.rtype == Rtype::AAAA { Rtype::AAAA } else { Rtype::A };
             Outcome::Resolve(self.wanted, rtype)
         };
-        Handled { outcome, subject }
+        Handled { outcome, subject, limit: cut.or(self.limit) }
     }
 }

@@ -40,11 +40,11 @@ impl<R: Rng> Answerer<'_, R> {
             Ok(Some(target)) => {
                 reply.answer.push(Record { owner: question.name.clone(), ttl_s: 0, content: Content::Ptr(target) });
             }
-            Err(LookupError::Others) => return Handled { outcome: Outcome::Fetch, subject: Subject::Reverse },
+            Err(LookupError::Others) => return Handled::new(Outcome::Fetch, Subject::Reverse),
             // If the catalog has no name for the address, upstream resolvers may have one.
             _ if reply.recursion_available => {
                 fail_recursion(self.request, compress, octets);
-                return Handled { outcome: Outcome::Recurse, subject: Subject::Reverse };
+                return Handled::new(Outcome::Recurse, Subject::Reverse);
             }
             Err(LookupError::Failed(_)) => (reply.rcode, reply.authoritative) = (Rcode::SERVFAIL, false),
             Ok(None) => {
@@ -57,7 +57,7 @@ impl<R: Rng> Answerer<'_, R> {
         if octets.is_empty() {
             outcome = Outcome::Ignore;
         }
-        Handled { outcome, subject: Subject::Reverse }
+        Handled::new(outcome, Subject::Reverse)
     }
 
     /// The first node with the address, else the first service.

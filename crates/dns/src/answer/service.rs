@@ -18,13 +18,11 @@ use wire::duration::GoDuration;
 use super::address::{self, Address};
 use super::lookup::push_metadata;
 use super::{Answerer, Found, Miss, Zone, ZoneQuestion};
-use crate::labels::Scope;
+use crate::labels::{self, Scope};
+use crate::limit::Limit;
 use crate::name;
 use crate::record::{Content, Record, wants};
 use crate::settings::Settings;
-
-/// Maximum number of records per alias for clients without EDNS.
-const MAX_ALIAS_RECORDS: usize = 5;
 
 /// The health query for a service, without the configured health filter.
 pub(super) fn by_tag(service: &str, tag: &str, place: Scope<'_>) -> ServiceQuery {
@@ -131,6 +129,8 @@ impl<R: Rng> Answerer<'_, R> {
         if instances.is_empty() {
             return Err(Miss::Name);
         }
+
+        self.examined += instances.len();
         if asked.question.rtype == Rtype::SRV {
             self.servers_of(asked, instances, ttl_s, found);
         } else {
@@ -152,7 +152,10 @@ impl<R: Rng> Answerer<'_, R> {
                 Some(Address::Node(ip) | Address::Own(ip)) if wants(rtype, ip) && given.is_new(ip) => {
                     found.answer.push(Record::address(owner.clone(), ttl_s, ip));
                 }
-                Some(Address::Name(text)) if alias.is_none() => alias = name::from_text(text),
+                Some(Address::Name(text)) if alias.is_none() => {
+                    alias = name::from_text(text);
+                    self.limit = self.limit.or(alias.is_none().then_some(Limit::InvalidName));
+                }
                 _ => {}
             }
             if limit > 0 && found.answer.len() >= limit {
@@ -183,8 +186,11 @@ impl<R: Rng> Answerer<'_, R> {
             let is_asked = |text: &str| is_name(text, &asked.question.name);
             let (target, mut aside) = match address::of_instance(instance, Rtype::SRV, is_asked) {
                 None => continue,
-                Some(Address::Node(ip)) => (node_name.clone(), at(node_name.as_ref(), ttl_s, ip)),
-                Some(Address::Own(ip)) => {
+                Some(Address::Node(ip)) if node_name.is_some() && labels::can_spell(&node.node) => {
+                    (node_name.clone(), at(node_name.as_ref(), ttl_s, ip))
+                }
+                // Consul names the node also if a question for that name does not find it.
+                Some(Address::Node(ip) | Address::Own(ip)) => {
                     let name = match &*node.peer_name {
                         "" => name::below(&[&address_label(ip), "addr", &node.datacenter], zone),
                         _ => name::below(&[&address_label(ip), "addr"], zone),
@@ -199,7 +205,10 @@ impl<R: Rng> Answerer<'_, R> {
                 }
             };
             // Skip names that cannot be encoded. Consul would not reply at all.
-            let Some(target) = target else { continue };
+            let Some(target) = target else {
+                self.limit = Some(Limit::InvalidName);
+                continue;
+            };
             found.answer.push(Record {
                 owner: asked.question.name.clone(),
                 ttl_s,
@@ -215,12 +224,8 @@ impl<R: Rng> Answerer<'_, R> {
 
     /// The records for a CNAME target. Those in the zone get the service's TTL; external ones keep their own.
     fn target_records(&mut self, target: &Name<Bytes>, ttl_s: u32, depth: u8) -> Vec<Record> {
-        // Compat: CNAME chains within the zone are followed as if the request had no EDNS.
-        let inner = depth < super::MAX_DEPTH;
-        let most = if self.request.edns.is_some() && !inner { usize::MAX } else { MAX_ALIAS_RECORDS };
         let mut records = self.follow(target, depth);
         records.retain(|record| matches!(record.content, Content::Cname(_) | Content::A(_) | Content::Aaaa(_)));
-        records.truncate(most);
         for record in &mut records {
             if Zone::of(&record.owner, self.settings()).is_some() {
                 record.ttl_s = ttl_s;

@@ -1,6 +1,8 @@
 //! Tests of DNS answers. Unless noted, the expected replies were recorded from Consul 1.22 with the same catalog and
 //! configuration.
 
+mod limits;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -21,6 +23,7 @@ use state::prepared_query::{DnsOptions, PreparedQuery, PreparedQueryRequest, Ser
 use state::{Command, Index, State};
 
 use super::{Aliases, Context, Handled, Outcome, ReplyCache, Transport, answer, answer_and_cache};
+use crate::limit::Limit;
 use crate::settings::{ServiceTtls, Settings, domain};
 
 type Text = &'static str;
@@ -132,6 +135,7 @@ struct TestQuery {
     is_loaded: bool,
     settings: Settings,
     transport: Transport,
+    source: IpAddr,
     udp_size: Option<u16>,
     subnet: Option<Vec<u8>>,
     aliases: Aliases,
@@ -144,6 +148,7 @@ impl TestQuery {
             is_loaded: true,
             settings: settings(),
             transport: Transport::Udp,
+            source: IpAddr::from([127, 0, 0, 1]),
             udp_size: None,
             subnet: None,
             aliases: Aliases::default(),
@@ -180,7 +185,7 @@ impl TestQuery {
             settings: &self.settings,
             may,
             transport: self.transport,
-            source: Some(IpAddr::from([127, 0, 0, 1])),
+            source: Some(self.source),
             now_s: 1_000_000,
             aliases: &self.aliases,
         };
@@ -204,6 +209,10 @@ impl TestQuery {
     fn check(&self, question: &str, expected: &[&str]) {
         let (name, rtype) = question.split_once(' ').unwrap();
         assert_eq!(self.lines(name, rtype.parse().unwrap()), expected, "{question}");
+    }
+
+    fn limit(&self, name: &str, rtype: Rtype) -> Option<Limit> {
+        self.raw(&self.request(name, rtype), &AllowAll).0.limit
     }
 
     /// Counts of answers and of additional records, and the size.
@@ -520,7 +529,13 @@ fn a_long_reply_stays_within_its_frame() {
     assert!(answers == additional && (1000..=1024).contains(&answers) && size <= 65523, "{answers} {size} {cut}");
     let (answers, _, size, cut) = ask.measure("huge.service.consul", Rtype::A);
     assert!(answers > 4000 && answers < 4096 && size <= 65523 && cut, "{answers} {size} {cut}");
+    assert_eq!(ask.limit("huge.service.consul", Rtype::SRV), Some(Limit::MessageSize));
+
     ask.transport = Transport::Udp;
+    ask.udp_size = Some(65535);
+    assert!((65000..=65507).contains(&ask.measure("huge.service.consul", Rtype::A).2));
+
+    ask.source = IpAddr::from([192, 0, 2, 1]);
     for udp_size in [None, Some(0), Some(512), Some(1232), Some(4096), Some(65535)] {
         ask.udp_size = udp_size;
         for rtype in [Rtype::A, Rtype::SRV, Rtype::ANY] {
@@ -569,10 +584,11 @@ fn options_are_echoed() {
     ask.subnet = Some(vec![0, 1, 33, 0, 10, 1, 2]);
     let (_, reply) = ask.raw(&ask.request("web.service.consul", Rtype::A), &AllowAll);
     assert_eq!(lines(&reply), ["FORMERR rd"]);
-    let (refused, counts) = (Message::from_octets(&reply[..]).unwrap(), [1, 0, 0, 0]);
+    let (refused, counts) = (Message::from_octets(&reply[..]).unwrap(), [1, 0, 0, 1]);
     let (question, opt) = (refused.header_counts(), refused.opt());
     assert_eq!([question.qdcount(), question.ancount(), question.nscount(), question.arcount()], counts);
-    assert!(opt.is_none());
+    // Consul leaves it out.
+    assert!(opt.is_some());
 }
 
 #[test]
@@ -639,8 +655,8 @@ fn upstream_resolvers_are_named_but_not_asked() {
     ask.aliases.learn(external, Some(&upstream.finish()));
     let (complete, shown) = outcome(&ask, "ext.service.consul", Rtype::SRV);
     assert_eq!(complete, Outcome::Reply);
-    // Five records for clients without EDNS, with the upstream TTL.
-    assert_eq!(shown.len(), 2 + 5);
+    // All records, with the upstream TTL. Consul gives five to clients without EDNS.
+    assert_eq!(shown.len(), 2 + 7);
     assert_eq!(shown[2], "+ ext.example.com. 77 A 10.0.0.1");
     ask.transport = Transport::Tcp;
     let (_, shown) = outcome(&ask, "three.node.consul", Rtype::A);

@@ -15,6 +15,8 @@ use platform::sockets::{self, Destination};
 
 /// A burst of requests should not be lost while answers are being made.
 const BUFFER_BYTES: usize = 4 << 20;
+/// macOS refuses a datagram that is larger than this buffer, which has 9 KiB by default.
+const SEND_BUFFER_BYTES_MIN: usize = 1 << 17;
 /// How often a receiver without packets checks whether it should stop.
 const RECEIVE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -57,7 +59,12 @@ impl Datagrams {
 
     pub(super) fn of(socket: UdpSocket) -> io::Result<Self> {
         // The kernel may grant less.
-        let _ = socket2::SockRef::from(&socket).set_recv_buffer_size(BUFFER_BYTES);
+        let options = socket2::SockRef::from(&socket);
+        let _ = options.set_recv_buffer_size(BUFFER_BYTES);
+        if options.send_buffer_size().is_ok_and(|size| size < SEND_BUFFER_BYTES_MIN) {
+            let _ = options.set_send_buffer_size(SEND_BUFFER_BYTES_MIN);
+        }
+
         socket.set_nonblocking(false)?;
         socket.set_read_timeout(Some(RECEIVE_TIMEOUT))?;
         let is_wildcard = socket.local_addr()?.ip().is_unspecified();

@@ -9,8 +9,8 @@ use net::grpc::{Method, Port};
 use prost::Message;
 use tonic::{Request, Response, Status};
 
-use super::{Responder, Sources};
-use crate::answer::Transport;
+use super::{Incoming, Responder, Sources};
+use crate::answer::{Handled, Outcome, Transport};
 
 const TCP: i32 = 1;
 const UDP: i32 = 2;
@@ -55,8 +55,13 @@ async fn query(mut responder: Responder, request: Request<Packet>) -> Result<Res
         responder.sources.authorizer = Arc::new(move || Arc::clone(&may));
     }
     let mut reply = Vec::new();
-    let subject = responder.answer_fully(&bytes, transport, CLIENT.ip(), &mut reply).await;
-    let subject = subject.ok_or_else(|| Status::invalid_argument("the message is not a DNS request"))?;
+    let incoming = Incoming { request: &bytes, transport, client: CLIENT };
+    let Handled { outcome, subject, .. } = responder.answer_from_catalog(incoming, &mut reply).await;
+    if outcome == Outcome::Ignore {
+        return Err(Status::invalid_argument("the message is not a DNS request"));
+    }
+
+    responder.recurse_if_needed(outcome, incoming, &mut reply).await;
     if reply.is_empty() {
         return Err(Status::unavailable("too many DNS requests are waiting"));
     }

@@ -6,12 +6,14 @@
 mod datagrams;
 mod grpc;
 mod meter;
+mod places;
 mod recursor;
 mod remote;
 mod tcp;
 #[cfg(test)]
 mod tests;
 mod udp;
+mod warnings;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -25,7 +27,6 @@ use domain::base::Message;
 use futures_util::future::BoxFuture;
 use state::State;
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -33,8 +34,12 @@ pub(crate) use self::datagrams::Datagrams;
 pub use self::grpc::method as grpc_method;
 use self::meter::Meter;
 pub(crate) use self::meter::count_if_stale;
+use self::places::{Place, Places};
+use self::recursor::Recursors;
 use self::remote::{Asked, Remote};
+use self::warnings::Warnings;
 use crate::answer::{Aliases, Context, Handled, Outcome, ReplyCache, Subject, Transport, answer, answer_and_cache};
+use crate::limit::Limit;
 use crate::settings::Settings;
 
 /// The listening sockets.
@@ -59,8 +64,6 @@ pub struct Sources {
     pub cluster: Option<Cluster>,
 }
 
-/// Maximum number of requests waiting for upstream resolvers. Further ones fail immediately.
-const MAX_WAITING: usize = 1024;
 /// The interval of TCP keep-alive probes.
 const TCP_KEEP_ALIVE: Duration = Duration::from_secs(15);
 
@@ -157,38 +160,55 @@ async fn wake(socket: Arc<Datagrams>, shutdown: CancellationToken) {
 #[derive(Clone)]
 struct Responder {
     sources: Sources,
-    waiting: Arc<Semaphore>,
+    places: Arc<Places>,
+    recursors: Arc<Recursors>,
+    warnings: Arc<Warnings>,
     meter: Arc<Meter>,
+}
+
+/// A request and where it has come from.
+#[derive(Clone, Copy)]
+struct Incoming<'a> {
+    request: &'a [u8],
+    transport: Transport,
+    client: SocketAddr,
 }
 
 impl Responder {
     fn new(sources: Sources) -> Self {
         let meter = Arc::new(Meter::new(&sources.settings.load().node_name));
-        Responder { sources, waiting: Arc::new(Semaphore::new(MAX_WAITING)), meter }
+        Responder {
+            sources,
+            places: Arc::new(Places::new()),
+            recursors: Arc::new(Recursors::new()),
+            warnings: Arc::default(),
+            meter,
+        }
     }
 
-    /// Answers a request whose caller can wait. `None` if it is to be ignored.
-    async fn answer_fully(
-        &self,
-        request: &[u8],
-        transport: Transport,
-        source: IpAddr,
-        reply: &mut Vec<u8>,
-    ) -> Option<Subject> {
-        let Handled { outcome, subject } = self.answer(request, transport, source, &Aliases::default(), reply);
-        match outcome {
-            Outcome::Ignore => return None,
-            Outcome::Reply => {}
-            Outcome::Recurse | Outcome::Resolve(..) | Outcome::Fetch => {
-                if outcome == Outcome::Fetch {
-                    reply.clear();
-                }
-                if let Ok(_permit) = self.waiting.try_acquire() {
-                    self.complete(outcome, request, transport, source, reply).await;
-                }
-            }
+    /// Answers a request as far as that needs no recursor. The reply is empty if the request cannot wait for a server.
+    async fn answer_from_catalog(&self, incoming: Incoming<'_>, reply: &mut Vec<u8>) -> Handled {
+        let Incoming { request, transport, client } = incoming;
+        let handled = self.answer(request, transport, client.ip(), &Aliases::default(), reply);
+        if handled.outcome != Outcome::Fetch {
+            self.warn(handled.limit, incoming);
+            return handled;
         }
-        Some(subject)
+
+        reply.clear();
+        let Some(_place) = self.admit(&handled.outcome, incoming) else { return handled };
+        Handled::new(self.fetch(incoming, &Aliases::default(), reply).await, handled.subject)
+    }
+
+    /// A place to wait for the step that an outcome asks for. Without one, the reply so far is final.
+    fn admit(&self, outcome: &Outcome, incoming: Incoming<'_>) -> Option<Place> {
+        let is_loop = outcome.needs_recursors() && self.recursors.has_sent(incoming.request, incoming.client);
+        let place = if is_loop { Err(Limit::OwnRecursor) } else { self.places.take(outcome) };
+        place.map_err(|limit| self.warn(Some(limit), incoming)).ok()
+    }
+
+    fn warn(&self, limit: Option<Limit>, incoming: Incoming<'_>) {
+        self.warnings.note(limit, incoming.request, incoming.client.ip());
     }
 
     /// The cluster to query instead of the local state: a client agent has no state, and a server's may be too stale,
@@ -248,7 +268,7 @@ impl Responder {
         let settings = self.sources.settings.load();
         let now_s = now_s();
         if self.elsewhere(&settings, &*may).is_some() {
-            return Handled { outcome: Outcome::Fetch, subject: Subject::Elsewhere };
+            return Handled::new(Outcome::Fetch, Subject::Elsewhere);
         }
         if let Some(follower) =
             self.sources.cluster.as_ref().and_then(|cluster| cluster.server()).filter(|own| !own.is_leader())
@@ -288,7 +308,7 @@ impl Responder {
             Some(cluster) => {
                 Remote::new(&self.sources, cluster, Asked { request, transport, source, aliases }).answer(reply).await
             }
-            None => Handled { outcome: Outcome::Ignore, subject: Subject::Elsewhere },
+            None => Handled::new(Outcome::Ignore, Subject::Elsewhere),
         }
     }
 
@@ -305,13 +325,13 @@ impl Responder {
         let may = (self.sources.authorizer)();
         let settings = self.sources.settings.load();
         if self.elsewhere(&settings, &*may).is_some() {
-            return Handled { outcome: Outcome::Fetch, subject: Subject::Elsewhere };
+            return Handled::new(Outcome::Fetch, Subject::Elsewhere);
         }
         kept.renew(&state, &settings);
         if may.allows_everything()
             && let Some(subject) = kept.write_cached(request, &mut rand::rng(), reply)
         {
-            return Handled { outcome: Outcome::Reply, subject };
+            return Handled::new(Outcome::Reply, subject);
         }
         let (transport, source, now_s) = (Transport::Udp, Some(source), now_s());
         let context = Context {
@@ -328,32 +348,39 @@ impl Responder {
         answer_and_cache(&context, request, &mut rand::rng(), reply, kept)
     }
 
-    /// Performs the step that an outcome requests and replaces the fallback reply. The rare steps are boxed, because a
-    /// client agent makes a task of this for every request.
-    async fn complete(
-        &self,
-        outcome: Outcome,
-        request: &[u8],
-        transport: Transport,
-        source: IpAddr,
-        reply: &mut Vec<u8>,
-    ) {
-        let settings = self.sources.settings.load_full();
-        let mut outcome = outcome;
-        if outcome == Outcome::Fetch {
-            outcome = self.answer_anywhere(request, transport, source, &Aliases::default(), reply).await.outcome;
+    /// Answers with data from the servers, if that is needed. Returns the next step.
+    async fn fetch(&self, incoming: Incoming<'_>, aliases: &Aliases, reply: &mut Vec<u8>) -> Outcome {
+        let Incoming { request, transport, client } = incoming;
+        let handled = self.answer_anywhere(request, transport, client.ip(), aliases, reply).await;
+        self.warn(handled.limit, incoming);
+        handled.outcome
+    }
+
+    /// If the outcome needs recursors and there is a place, this asks them and replaces the fallback reply. It is boxed,
+    /// because a client agent makes a task for every request.
+    async fn recurse_if_needed(&self, outcome: Outcome, incoming: Incoming<'_>, reply: &mut Vec<u8>) {
+        if outcome.needs_recursors()
+            && let Some(_place) = self.admit(&outcome, incoming)
+        {
+            Box::pin(self.recurse(outcome, incoming, reply)).await;
         }
+    }
+
+    /// Asks the recursors and replaces the fallback reply. The caller holds a place.
+    async fn recurse(&self, outcome: Outcome, incoming: Incoming<'_>, reply: &mut Vec<u8>) {
+        let settings = self.sources.settings.load_full();
         match outcome {
             Outcome::Reply | Outcome::Ignore | Outcome::Fetch => {}
             Outcome::Recurse => {
-                if let Some(better) = Box::pin(recursor::forward(request, transport, &settings)).await {
+                if let Some(better) = self.recursors.forward(incoming.request, incoming.transport, &settings).await {
                     *reply = better;
                 }
             }
             Outcome::Resolve(names, rtype) => {
-                let aliases = Box::pin(recursor::resolve(names, rtype, &settings)).await;
+                let aliases = self.recursors.resolve(names, rtype, &settings).await;
                 // Each request gets one round of upstream queries; remaining names stay unresolved.
-                self.answer_anywhere(request, transport, source, &aliases, reply).await;
+                let next = self.fetch(incoming, &aliases, reply).await;
+                self.warn(next.needs_recursors().then_some(Limit::Aliases), incoming);
             }
         }
     }

@@ -116,11 +116,7 @@ impl<'a> Remote<'a> {
             self.known.extend(fetched);
             attempt = self.attempt(reply);
         }
-        if attempt.wanted.is_empty() {
-            attempt.handled
-        } else {
-            Handled { outcome: Outcome::Ignore, subject: Subject::Elsewhere }
-        }
+        if attempt.wanted.is_empty() { attempt.handled } else { Handled::new(Outcome::Ignore, Subject::Elsewhere) }
     }
 
     fn attempt(&mut self, reply: &mut Vec<u8>) -> Attempt {
@@ -208,7 +204,7 @@ impl<'a> Remote<'a> {
             Kept::Template(template) => {
                 count_if_stale(held.meta.last_contact);
                 let subject = template.0.lock().write(id.unwrap_or_default(), &mut rand::rng(), reply);
-                Attempt { handled: Handled { outcome: Outcome::Reply, subject }, wanted: Vec::new(), template: None }
+                Attempt { handled: Handled::new(Outcome::Reply, subject), wanted: Vec::new(), template: None }
             }
         })
     }

@@ -1,6 +1,8 @@
-//! Accepts TCP connections and answers their requests in order.
+//! Accepts TCP connections and answers their requests in order. Only replies that need a recursor may come later
+//! (RFC 7766, section 6.2.1.1), so that they delay no other request of their connection.
 //!
-//! Invariants: the number of connections, the requests of a connection, and the time for each are limited.
+//! Invariants: the number of connections, the requests of a connection, and the time for each are limited. At most half
+//! of the connections wait for recursors.
 
 use std::io;
 use std::net::SocketAddr;
@@ -8,14 +10,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::Responder;
-use crate::answer::Transport;
+use super::{Incoming, Responder};
+use crate::answer::{Handled, Outcome, Subject, Transport};
+use crate::limit::Limit;
 
 /// Maximum number of concurrent connections; further ones wait in the kernel's queue.
 const MAX_CONNECTIONS: usize = 1024;
@@ -37,7 +41,9 @@ pub(super) async fn run(
     shutdown: CancellationToken,
     linger: Duration,
 ) {
-    let room = Arc::new(Semaphore::new(MAX_CONNECTIONS.min(net::listen::share_of_open_files(OPEN_FILES_DIVISOR))));
+    let most = MAX_CONNECTIONS.min(net::listen::share_of_open_files(OPEN_FILES_DIVISOR));
+    let room = Arc::new(Semaphore::new(most));
+    let recursing = Arc::new(Semaphore::new(most.div_ceil(2)));
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {
@@ -48,9 +54,10 @@ pub(super) async fn run(
         match accepted {
             Ok((stream, from, permit)) => {
                 let responder = Arc::clone(&responder);
+                let recursing = Arc::clone(&recursing);
                 connections.spawn(async move {
                     let _permit = permit;
-                    if let Err(error) = serve_connection(stream, from, &responder).await {
+                    if let Err(error) = serve_connection(stream, from, responder, recursing).await {
                         tracing::debug!(%error, %from, "a DNS connection ended");
                     }
                 });
@@ -72,31 +79,97 @@ async fn accept(
     Ok((stream, net::listen::canonical(from), permit))
 }
 
-async fn serve_connection(stream: TcpStream, from: SocketAddr, responder: &Responder) -> io::Result<()> {
-    let mut stream = BufReader::with_capacity(BUFFER_BYTES, stream);
-    let (mut request, mut reply, mut framed) = (Vec::new(), Vec::new(), Vec::new());
-    for _ in 0..MAX_REQUESTS {
-        let length = match timeout(IDLE_TIMEOUT, stream.read_u16()).await? {
-            Ok(length) => usize::from(length),
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
-            Err(error) => return Err(error),
-        };
-        // Reserves memory for what has arrived, not for the announced length.
-        request.clear();
-        let mut arriving = (&mut stream).take(length as u64);
-        if timeout(TRANSFER_TIMEOUT, arriving.read_to_end(&mut request)).await?? < length {
-            return Ok(());
+async fn serve_connection(
+    stream: TcpStream,
+    client: SocketAddr,
+    responder: Arc<Responder>,
+    recursing: Arc<Semaphore>,
+) -> io::Result<()> {
+    let (reader, writer) = stream.into_split();
+    let connection = Arc::new(Connection { writer: Mutex::new(writer), client, responder, recursing });
+    let mut late = JoinSet::new();
+
+    let ended = connection.answer_all(reader, &mut late).await;
+    while late.join_next().await.is_some() {}
+    ended
+}
+
+struct Connection {
+    /// The lock keeps a late reply from mixing with another one.
+    writer: Mutex<OwnedWriteHalf>,
+    client: SocketAddr,
+    responder: Arc<Responder>,
+    /// The listener's places for requests that wait for recursors.
+    recursing: Arc<Semaphore>,
+}
+
+impl Connection {
+    /// Adds a task to `late` for each request that waits for recursors.
+    async fn answer_all(self: &Arc<Self>, reader: OwnedReadHalf, late: &mut JoinSet<()>) -> io::Result<()> {
+        let mut reader = BufReader::with_capacity(BUFFER_BYTES, reader);
+        for _ in 0..MAX_REQUESTS {
+            let Some(request) = receive(&mut reader).await? else { break };
+            let since = Instant::now();
+            let incoming = self.incoming(&request);
+
+            let mut reply = Vec::new();
+            let Handled { outcome, subject, .. } = self.responder.answer_from_catalog(incoming, &mut reply).await;
+            if outcome == Outcome::Ignore {
+                continue;
+            }
+
+            if outcome.needs_recursors() {
+                if let Ok(place) = Arc::clone(&self.recursing).try_acquire_owned() {
+                    let this = Arc::clone(self);
+                    late.spawn(async move {
+                        this.responder.recurse_if_needed(outcome, this.incoming(&request), &mut reply).await;
+                        drop(place);
+                        if let Err(error) = this.send(&request, &reply, subject, since).await {
+                            tracing::debug!(%error, to = %this.client, "sending a DNS reply failed");
+                        }
+                    });
+                    continue;
+                }
+                self.responder.warn(Some(Limit::WaitingForRecursors), incoming);
+            }
+            self.send(&request, &reply, subject, since).await?;
         }
-        let since = Instant::now();
-        let Some(subject) = responder.answer_fully(&request, Transport::Tcp, from.ip(), &mut reply).await else {
-            continue;
-        };
-        let Ok(length) = u16::try_from(reply.len()) else { return Err(io::ErrorKind::InvalidData.into()) };
-        framed.clear();
-        framed.extend_from_slice(&length.to_be_bytes());
-        framed.extend_from_slice(&reply);
-        timeout(TRANSFER_TIMEOUT, stream.write_all(&framed)).await??;
-        responder.served(subject, &request, Transport::Tcp, from, since);
+        Ok(())
     }
-    Ok(())
+
+    fn incoming<'a>(&self, request: &'a [u8]) -> Incoming<'a> {
+        Incoming { request, transport: Transport::Tcp, client: self.client }
+    }
+
+    /// After a failure nothing more is sent, because the client may have got a part of the reply.
+    async fn send(&self, request: &[u8], reply: &[u8], subject: Subject, since: Instant) -> io::Result<()> {
+        // Without a reply, the end of the connection tells the client to ask elsewhere.
+        let length = u16::try_from(reply.len()).ok().filter(|length| *length > 0).ok_or(io::ErrorKind::InvalidData)?;
+        let framed = [&length.to_be_bytes()[..], reply].concat();
+
+        let mut writer = self.writer.lock().await;
+        let written = timeout(TRANSFER_TIMEOUT, writer.write_all(&framed)).await;
+        if let Err(error) = written.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+            let _ = writer.shutdown().await;
+            return Err(error);
+        }
+
+        self.responder.served(subject, request, Transport::Tcp, self.client, since);
+        Ok(())
+    }
+}
+
+/// The next request. `None` at the end of the stream.
+async fn receive(reader: &mut BufReader<OwnedReadHalf>) -> io::Result<Option<Vec<u8>>> {
+    let length = match timeout(IDLE_TIMEOUT, reader.read_u16()).await? {
+        Ok(length) => length,
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
+        Err(error) => return Err(error),
+    };
+
+    // Reserves memory for what has arrived, not for the announced length.
+    let mut request = Vec::new();
+    let mut arriving = reader.take(length.into());
+    let arrived = timeout(TRANSFER_TIMEOUT, arriving.read_to_end(&mut request)).await??;
+    Ok((arrived == usize::from(length)).then_some(request))
 }

@@ -11,8 +11,8 @@ use tokio::io::Interest;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::Responder;
 use super::datagrams::{Client, Datagrams, control_buffer};
+use super::{Incoming, Responder};
 use crate::answer::{Aliases, Handled, Outcome, ReplyCache, Subject, Transport};
 
 const MAX_PACKET_BYTES: usize = 65535;
@@ -45,6 +45,7 @@ pub(super) fn run(socket: &Arc<Datagrams>, responder: &Arc<Responder>, shutdown:
         let request = &packet[..length];
         let from = client.address();
         let answered = responder.answer_over_udp(request, from.ip(), &aliases, &mut reply, &mut kept);
+        responder.warnings.note(answered.limit, request, from.ip());
         match answered.outcome {
             Outcome::Ignore => continue,
             Outcome::Reply => send(socket, &reply, &client),
@@ -77,7 +78,7 @@ pub(super) async fn run_on_client(
         };
         match received {
             Ok((length, client)) => {
-                let unanswered = Handled { outcome: Outcome::Fetch, subject: Subject::Elsewhere };
+                let unanswered = Handled::new(Outcome::Fetch, Subject::Elsewhere);
                 waiting.complete(unanswered, &packet[..length], &[], client, Instant::now());
             }
             Err(error) => tracing::debug!(%error, "receiving a DNS request failed"),
@@ -96,16 +97,30 @@ impl Waiting<'_> {
     /// If too many requests wait, this sends the reply so far.
     fn complete(&mut self, handled: Handled, request: &[u8], so_far: &[u8], client: Client, since: Instant) {
         while self.tasks.try_join_next().is_some() {}
-        let Ok(permit) = Arc::clone(&self.responder.waiting).try_acquire_owned() else {
+        let Handled { outcome, subject, .. } = handled;
+        let from = client.address();
+        let Some(place) = self.responder.admit(&outcome, Incoming { request, transport: Transport::Udp, client: from })
+        else {
             return send(self.socket, so_far, &client);
         };
-        let (socket, responder) = (Arc::clone(self.socket), Arc::clone(self.responder));
-        let (request, mut reply, from) = (request.to_vec(), so_far.to_vec(), client.address());
+
+        let socket = Arc::clone(self.socket);
+        let responder = Arc::clone(self.responder);
+        let request = request.to_vec();
+        let mut reply = so_far.to_vec();
         self.tasks.spawn(async move {
-            let _permit = permit;
-            responder.complete(handled.outcome, &request, Transport::Udp, from.ip(), &mut reply).await;
+            let incoming = Incoming { request: &request, transport: Transport::Udp, client: from };
+            if outcome == Outcome::Fetch {
+                let next = responder.fetch(incoming, &Aliases::default(), &mut reply).await;
+                drop(place);
+                responder.recurse_if_needed(next, incoming, &mut reply).await;
+            } else {
+                Box::pin(responder.recurse(outcome, incoming, &mut reply)).await;
+                drop(place);
+            }
+
             send(&socket, &reply, &client);
-            responder.served(handled.subject, &request, Transport::Udp, from, since);
+            responder.served(subject, &request, Transport::Udp, from, since);
         });
     }
 }
