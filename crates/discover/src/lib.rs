@@ -78,7 +78,7 @@ pub async fn addresses(text: &str, variables: Variables<'_>) -> Result<Vec<Strin
     let provider = arguments.get("provider");
     let found = match provider {
         "aws" => aws::addresses(&arguments, &caller).await,
-        "srv" => srv::addresses(&arguments, &srv::resolv_conf().await).await,
+        "srv" => srv::addresses(&arguments, &net::names::resolver().await).await,
         "azure" => azure::addresses(&arguments, &caller).await,
         "digitalocean" => digitalocean::addresses(&arguments, &caller).await,
         "gce" => gce::addresses(&arguments, &caller).await,

@@ -203,7 +203,19 @@ async fn resolve_until(
     if host.is_empty() {
         return Ok(vec![SocketAddr::from((Ipv4Addr::LOCALHOST, port))]);
     }
-    resolve(host, port, deadline).await.map_err(fail)
+    let targets = resolve(host, port, deadline).await.map_err(fail)?;
+    Ok(match targets[..] {
+        [only] if only.ip() == Ipv6Addr::UNSPECIFIED => both_wildcards(only).await,
+        _ => targets,
+    })
+}
+
+/// Like Go, tries `0.0.0.0` besides `[::]`: a program can listen on `[::]` on a machine that has no `::1`. IPv4 comes
+/// first then, so that a closed port is reported as closed, and not as a missing route.
+async fn both_wildcards(ipv6: SocketAddr) -> Vec<SocketAddr> {
+    let ipv4 = SocketAddr::from((Ipv4Addr::UNSPECIFIED, ipv6.port()));
+    let has_ipv6 = UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)).await.is_ok();
+    if has_ipv6 { vec![ipv6, ipv4] } else { vec![ipv4, ipv6] }
 }
 
 /// Resolves a host to at least one address.
@@ -610,6 +622,7 @@ mod tests {
         check(&format!("127.0.0.1:{port}"), "connected").await;
         check(&format!("localhost:{port}"), "connected").await;
         check(&format!(":{port}"), "connected").await;
+        check(&format!("[::]:{port}"), "connected").await;
     }
 
     /// Connects to three addresses, of which those of each IP version `hangs`, `refuses` or `answers`. Returns the

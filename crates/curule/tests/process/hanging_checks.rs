@@ -30,7 +30,7 @@ fn follows_its_target(agent: &Agent, host: &str) {
 }
 
 /// Replaces a file in the test's own mount namespace.
-fn replace(home: &Home, name: &str, text: &str) {
+pub(crate) fn replace(home: &Home, name: &str, text: &str) {
     netns::run(&format!("mount --bind {} /etc/{name}", home.write(name, text).display()));
 }
 

@@ -18,6 +18,7 @@ mod builtin_proxy;
 mod busy_names;
 mod ca;
 mod catching_up;
+mod check_names;
 mod checks;
 mod cluster;
 mod cluster_acl;

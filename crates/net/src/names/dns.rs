@@ -1,178 +1,213 @@
-//! Asks the name servers for the addresses of a host, over UDP.
+//! Looks up a name in DNS by Go's rules.
 //!
-//! Invariants: a lookup has one socket at a time, and leaves nothing behind when it is dropped.
-//!
-//! Not here: whatever is rare, such as TCP. The system's resolver gets those names.
+//! Each name of the search list gets its turn, also after a failure. For each name, the servers are asked in order until
+//! one has records or says that there are none.
 
-use std::io;
+use std::fmt;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use domain::base::iana::Rcode;
-use domain::base::{Message, MessageBuilder, Name, Rtype};
-use domain::rdata::{A, Aaaa};
-use tokio::time::{Instant, timeout_at};
+use domain::base::{Name, Rtype};
+use domain::rdata::{A, Aaaa, Srv};
 
 use super::NameError;
-use super::files::Resolver;
-use crate::dial;
+use super::exchange::{Exchange, Packet};
+use super::resolver::Resolver;
 
-/// Our queries have no EDNS, so a response has at most 512 bytes. Some servers send more anyway.
-const PACKET_BYTES_MAX: usize = 1232;
+/// The limit of resolv.conf(5).
+const SERVERS_MAX: usize = 3;
 
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Reply {
-    /// At least one. Those of IPv4 come first.
-    Addresses(Vec<IpAddr>),
-    /// DNS does not have the name.
-    Nothing,
-    /// UDP cannot carry the answer.
-    Unusable,
+/// Why DNS has given no records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Miss {
+    NoName,
+    /// The name has only records of other kinds.
+    NoRecords,
     Failed(NameError),
 }
 
-pub(super) async fn ask(host: &str, resolver: &Resolver) -> Reply {
-    if resolver.needs_tcp {
-        return Reply::Unusable;
-    }
-
-    let mut outcome = Reply::Nothing;
-    for candidate in resolver.candidates(host) {
-        // A search domain can make the name too long.
-        let Ok(name) = Name::vec_from_str(&candidate) else { continue };
-        match ask_servers(&name, resolver).await {
-            Reply::Nothing => {}
-            failure @ Reply::Failed(_) => outcome = failure,
-            reply => return reply,
+impl Miss {
+    /// A failure counts more than a "no", because the name may exist.
+    fn or(self, later: Miss) -> Miss {
+        match (self, later) {
+            (Miss::Failed(_), _) | (Miss::NoRecords, Miss::NoName) => self,
+            _ => later,
         }
     }
-    outcome
 }
 
-async fn ask_servers(name: &Name<Vec<u8>>, resolver: &Resolver) -> Reply {
-    let mut outcome = Reply::Unusable;
-    for _ in 0..resolver.attempts {
-        for server in &resolver.servers {
-            match ask_server(name, *server, Instant::now() + resolver.timeout).await {
-                Ok(failure @ Reply::Failed(_)) => outcome = failure,
-                Ok(reply) => return reply,
-                Err(error) if platform::files::is_out_of_descriptors(&error) => {
-                    return Reply::Failed(NameError::TooManyFiles);
-                }
-                Err(_) => {}
+impl fmt::Display for Miss {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Miss::NoName => f.write_str("NXDOMAIN"),
+            Miss::NoRecords => f.write_str("no records of this type"),
+            Miss::Failed(error) => error.fmt(f),
+        }
+    }
+}
+
+/// The content of an SRV record.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SrvTarget {
+    pub priority: u16,
+    /// Without the final dot.
+    pub host: String,
+    pub port: u16,
+}
+
+impl Resolver {
+    /// At least one address.
+    pub(super) async fn addresses(&self, host: &str) -> Result<Vec<IpAddr>, Miss> {
+        static LOOKUPS: AtomicUsize = AtomicUsize::new(0);
+
+        let mut servers: Vec<SocketAddr> = self.servers.iter().copied().take(SERVERS_MAX).collect();
+        if self.rotates {
+            let first = LOOKUPS.fetch_add(1, Ordering::Relaxed) % servers.len();
+            servers.rotate_left(first);
+        }
+
+        let responses = self.search(host, &[Rtype::A, Rtype::AAAA], &servers).await?;
+        let found: Vec<IpAddr> = responses.iter().flat_map(addresses_in).collect();
+        if found.is_empty() { Err(Miss::Failed(NameError::ServerFailed)) } else { Ok(found) }
+    }
+
+    /// The targets that one server has for a name, by priority.
+    pub async fn srv_targets(&self, name: &str, server: SocketAddr) -> Result<Vec<SrvTarget>, Miss> {
+        let responses = self.search(name, &[Rtype::SRV], &[server]).await?;
+        let mut found: Vec<SrvTarget> = responses.iter().flat_map(targets_in).collect();
+        found.sort_by_key(|target| target.priority);
+        Ok(found)
+    }
+
+    /// The responses for the first name of the search list that has records of these kinds.
+    async fn search(&self, host: &str, kinds: &[Rtype], servers: &[SocketAddr]) -> Result<Vec<Packet>, Miss> {
+        let candidates = self.candidates(host);
+        let is_full_name = candidates.first().is_some_and(|first| first == host);
+
+        let mut outcome = Miss::NoName;
+        for candidate in candidates {
+            // A search domain can make the name too long.
+            let Ok(name) = Name::vec_from_str(&candidate) else { continue };
+            match self.ask_servers(&name, kinds, servers).await {
+                Ok(responses) => return Ok(responses),
+                // The search list is only a second guess for a full name, so its failures do not count.
+                Err(_) if is_full_name && candidate != host => {}
+                Err(miss) => outcome = outcome.or(miss),
             }
         }
+        Err(outcome)
     }
-    outcome
+
+    async fn ask_servers(
+        &self,
+        name: &Name<Vec<u8>>,
+        kinds: &[Rtype],
+        servers: &[SocketAddr],
+    ) -> Result<Vec<Packet>, Miss> {
+        let mut progress = Progress::new(kinds);
+        for turn in 0..self.attempts * servers.len() {
+            let server = servers[turn % servers.len()];
+            // Some old servers and firewalls refuse or drop queries with EDNS, so only the first attempt has it.
+            let has_edns = turn < servers.len();
+            let exchange = Exchange { server, timeout: self.timeout, needs_tcp: self.needs_tcp, has_edns };
+
+            let open = std::mem::take(&mut progress.open);
+            for batch in open.chunks(if self.needs_single_queries { 1 } else { kinds.len() }) {
+                for (kind, response) in batch.iter().zip(exchange.ask(name, batch).await) {
+                    progress.note(*kind, response);
+                }
+            }
+
+            if progress.is_done() {
+                break;
+            }
+        }
+        progress.result()
+    }
 }
 
-async fn ask_server(name: &Name<Vec<u8>>, server: SocketAddr, deadline: Instant) -> io::Result<Reply> {
-    let socket = dial::udp_socket(server).await?;
-    let mut open = vec![query(name, Rtype::A), query(name, Rtype::AAAA)];
-    for query in &open {
-        socket.send(query.as_slice()).await?;
+/// What the servers have said about one full name.
+struct Progress {
+    /// The kinds that no server has answered.
+    open: Vec<Rtype>,
+    /// The responses with records.
+    found: Vec<Packet>,
+    denial: Miss,
+    last_failure: NameError,
+}
+
+impl Progress {
+    fn new(kinds: &[Rtype]) -> Progress {
+        Progress { open: kinds.to_vec(), found: Vec::new(), denial: Miss::NoName, last_failure: NameError::TimedOut }
     }
 
-    let mut packet = [0; PACKET_BYTES_MAX];
-    let mut found = Vec::new();
-    let mut otherwise = Reply::Nothing;
-    while !open.is_empty() {
-        let Ok(length) = timeout_at(deadline, socket.recv(&mut packet)).await else {
-            otherwise = Reply::Failed(NameError::TimedOut);
-            break;
-        };
-        let Ok(response) = Message::from_octets(&packet[..length?]) else { continue };
-        let Some(answered) = open.iter().position(|query| response.is_answer(query)) else { continue };
-        open.remove(answered);
-
-        match response.header().rcode() {
-            _ if response.header().tc() => return Ok(Reply::Unusable),
-            Rcode::NOERROR => found.extend(addresses_in(&response)),
-            Rcode::NXDOMAIN => {}
-            _ => otherwise = Reply::Failed(NameError::ServerFailed),
+    fn note(&mut self, kind: Rtype, response: Result<Packet, NameError>) {
+        match response.map_err(Miss::Failed).and_then(|response| with_records(response, kind)) {
+            Ok(response) => self.found.push(response),
+            Err(Miss::Failed(error)) => {
+                self.open.push(kind);
+                self.last_failure = error;
+            }
+            Err(denial) => self.denial = self.denial.or(denial),
         }
     }
 
-    found.sort_by_key(IpAddr::is_ipv6);
-    Ok(if found.is_empty() { otherwise } else { Reply::Addresses(found) })
+    /// Some servers drop all AAAA queries. Go waits for each attempt then, which takes the whole timeout of a check.
+    fn is_done(&self) -> bool {
+        let drops_ipv6 = self.open == [Rtype::AAAA] && self.last_failure == NameError::TimedOut;
+        self.open.is_empty() || drops_ipv6 && !self.found.is_empty()
+    }
+
+    fn result(self) -> Result<Vec<Packet>, Miss> {
+        if !self.found.is_empty() {
+            return Ok(self.found);
+        }
+        Err(if self.open.is_empty() { self.denial } else { Miss::Failed(self.last_failure) })
+    }
 }
 
-fn query(name: &Name<Vec<u8>>, kind: Rtype) -> Message<Vec<u8>> {
-    let mut query = MessageBuilder::new_vec().question();
-    query.header_mut().set_id(rand::random());
-    query.header_mut().set_rd(true);
-    query.push((name, kind)).expect("one question fits");
-    query.into_message()
+/// The response, if it has a record of this kind.
+fn with_records(response: Packet, kind: Rtype) -> Result<Packet, Miss> {
+    const MISBEHAVES: Miss = Miss::Failed(NameError::ServerFailed);
+
+    let header = response.header();
+    let counts = response.header_counts();
+    // A server that does not recurse has only pointed to others.
+    let is_referral = !header.aa() && !header.ra() && counts.ancount() == 0 && counts.arcount() == 0;
+    match header.rcode() {
+        Rcode::NXDOMAIN => return Err(Miss::NoName),
+        Rcode::NOERROR if !is_referral => {}
+        _ => return Err(MISBEHAVES),
+    }
+
+    let mut has_kind = false;
+    for record in response.answer().map_err(|_| MISBEHAVES)? {
+        has_kind |= record.map_err(|_| MISBEHAVES)?.rtype() == kind;
+    }
+    if has_kind { Ok(response) } else { Err(Miss::NoRecords) }
 }
 
 /// The server has followed the CNAME records, so the owners of the addresses do not matter.
-fn addresses_in(response: &Message<&[u8]>) -> Vec<IpAddr> {
+fn addresses_in(response: &Packet) -> Vec<IpAddr> {
     let Ok(records) = response.answer() else { return Vec::new() };
     let ipv4 = records.limit_to::<A>().map_while(Result::ok).map(|record| IpAddr::V4(record.data().addr()));
     let ipv6 = records.limit_to::<Aaaa>().map_while(Result::ok).map(|record| IpAddr::V6(record.data().addr()));
     ipv4.chain(ipv6).collect()
 }
 
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use tokio::net::UdpSocket;
-
-    use super::*;
-
-    /// It has `db.b.test`, and `large.a.test` with too many records. A response with another ID precedes each true one.
-    async fn name_server(code_of_others: Rcode) -> SocketAddr {
-        let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-        let address = socket.local_addr().unwrap();
-
-        tokio::spawn(async move {
-            let mut packet = [0; 512];
-            while let Ok((length, client)) = socket.recv_from(&mut packet).await {
-                let query = Message::from_octets(&packet[..length]).unwrap();
-                let question = query.sole_question().unwrap();
-                let name = question.qname().to_string();
-                let code = if name == "db.b.test" { Rcode::NOERROR } else { code_of_others };
-
-                let mut wrong = MessageBuilder::new_vec().start_answer(&query, Rcode::NXDOMAIN).unwrap();
-                wrong.header_mut().set_id(!query.header().id());
-                socket.send_to(wrong.as_slice(), client).await.unwrap();
-
-                let mut response = MessageBuilder::new_vec().start_answer(&query, code).unwrap();
-                response.header_mut().set_tc(name == "large.a.test");
-                match question.qtype() {
-                    Rtype::A => response.push((question.qname(), 0, A::from_octets(10, 0, 0, 1))).unwrap(),
-                    _ => response.push((question.qname(), 0, Aaaa::new(1.into()))).unwrap(),
-                }
-                socket.send_to(response.as_slice(), client).await.unwrap();
-            }
-        });
-        address
+fn targets_in(response: &Packet) -> Vec<SrvTarget> {
+    let Ok(records) = response.answer() else { return Vec::new() };
+    let mut targets = Vec::new();
+    for record in records.limit_to::<Srv<_>>().map_while(Result::ok) {
+        let srv = record.data();
+        // The target "." means that the service is not offered.
+        if !srv.target().is_root() {
+            targets.push(SrvTarget { priority: srv.priority(), host: srv.target().to_string(), port: srv.port() });
+        }
     }
-
-    fn resolver(servers: &[SocketAddr]) -> Resolver {
-        let mut resolver = Resolver::parse(b"search a.test b.test\noptions timeout:30\n");
-        resolver.servers = servers.to_vec();
-        resolver
-    }
-
-    #[tokio::test]
-    async fn each_server_and_search_domain_gets_its_turn() {
-        let failing = name_server(Rcode::SERVFAIL).await;
-        let both = resolver(&[failing, name_server(Rcode::NXDOMAIN).await]);
-        let addresses = ["10.0.0.1", "::1"].map(|text| text.parse().unwrap());
-
-        assert_eq!(ask("db", &both).await, Reply::Addresses(addresses.into()));
-        assert_eq!(ask("web", &both).await, Reply::Nothing);
-        assert_eq!(ask("large", &both).await, Reply::Unusable);
-        assert_eq!(ask("web", &resolver(&[failing])).await, Reply::Failed(NameError::ServerFailed));
-    }
-
-    #[tokio::test]
-    async fn silence_is_no_answer() {
-        let silent = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-        let mut resolver = resolver(&[silent.local_addr().unwrap()]);
-        resolver.timeout = Duration::from_millis(10);
-
-        assert_eq!(ask("db", &resolver).await, Reply::Failed(NameError::TimedOut));
-    }
+    targets
 }
+
+#[cfg(test)]
+mod tests;

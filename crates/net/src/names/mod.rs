@@ -1,31 +1,40 @@
-//! Looks up host names, so that names whose servers are silent delay no others.
+//! Looks up host names by the rules of Go's resolver, so that names whose servers are silent delay no others.
 //!
-//! The system's resolver knows all sources of names, but it takes a thread and cannot be cancelled (`system.rs`). If no
-//! thread is free, or if it is slow, we read the hosts file and ask the name servers ourselves (`dns.rs`). That takes
-//! only a socket.
+//! We read the hosts file and ask the name servers ourselves (`dns.rs`). That takes only a socket. The system's resolver
+//! knows further sources, but it takes a thread and cannot be cancelled (`system.rs`). `sources.rs` has the order.
 //!
 //! Invariants: results are not cached.
 
 mod dns;
+mod exchange;
 mod files;
+mod hosts;
+mod order;
+mod resolver;
+mod sources;
 mod system;
 
 use std::fmt;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::LazyLock;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 
-use self::dns::Reply;
+pub use self::dns::{Miss, SrvTarget};
+use self::files::Files;
+pub use self::resolver::Resolver;
+use self::sources::Source;
 use self::system::Lookups;
 use crate::blocking::Lane;
 
-/// The threads for first attempts, and again for names that DNS does not have.
+/// The threads for lookups that may hang, and again for names that DNS has denied.
 const THREADS: usize = 64;
-/// After this time we also ask by ourselves. If a name server drops AAAA queries, glibc may need 15 s, and Go 10 s.
+/// After this time the sources behind the system's resolver are asked too.
 const PATIENCE: Duration = Duration::from_secs(2);
+
+static LOOKUPS: LazyLock<Lookups> = LazyLock::new(|| Lookups::new(THREADS));
 
 /// At least one address, with port 0.
 type Found = Result<Vec<SocketAddr>, NameError>;
@@ -55,84 +64,135 @@ impl fmt::Display for NameError {
 #[inline(never)]
 pub(crate) fn addresses(host: &str) -> BoxFuture<'_, Found> {
     Box::pin(async move {
-        static LOOKUPS: LazyLock<Lookups> = LazyLock::new(|| Lookups::new(THREADS));
+        // Only the system knows the number of an IPv6 zone.
+        if host.contains('%') {
+            return ask_system_last(host, NameError::NotFound).await;
+        }
 
+        let files = files::recent().await;
+        let (before, after) = files.sources.around_system();
+        let failure = match ask_directly(host, before, &files).await {
+            Ok(found) => return Ok(found),
+            Err(failure) => failure,
+        };
+        if after.is_empty() {
+            return ask_system_last(host, failure).await;
+        }
+
+        let rest = || ask_directly(host, after, &files);
         match LOOKUPS.start(host, system::ask) {
-            Some(lookup) => with_second_try(lookup.result(), PATIENCE, || ask_directly(host).boxed()).await,
-            None => without_thread(host).boxed().await,
+            Some(lookup) => with_second_try(lookup.result(), PATIENCE, rest).await,
+            None => match rest().await {
+                Ok(found) => Ok(found),
+                Err(NameError::NotFound) => ask_system_last(host, failure).await,
+                Err(failure) => Err(failure),
+            },
         }
     })
 }
 
-/// Only the system can say that a name does not exist, so the second try counts only if it finds addresses.
-async fn with_second_try<F: Future<Output = Reply>>(
+/// The addresses from the first of these sources that has any.
+fn ask_directly<'a>(host: &'a str, sources: &'a [Source], files: &'a Files) -> BoxFuture<'a, Found> {
+    let ask = async move {
+        let mut failure = NameError::NotFound;
+        for source in sources {
+            let found = match source {
+                Source::Hosts => files.hosts.find(host).map(<[_]>::to_vec).ok_or(Miss::NoName),
+                Source::Dns => files.resolver.addresses(host).await,
+                Source::System => continue,
+            };
+            match found {
+                Ok(found) => return Ok(order::sorted(found).await.into_iter().map(|ip| (ip, 0).into()).collect()),
+                Err(Miss::Failed(error)) => failure = error,
+                Err(Miss::NoName | Miss::NoRecords) => {}
+            }
+        }
+        Err(failure)
+    };
+    ask.boxed()
+}
+
+/// Asks the system about a name that our own sources lack. `failure` is what they have said.
+async fn ask_system_last(host: &str, failure: NameError) -> Found {
+    // The name servers have answered for each name in this lane, so a silent zone cannot fill it.
+    static DENIED_NAMES: LazyLock<Lane> = LazyLock::new(|| Lane::new(THREADS));
+
+    let found = if failure == NameError::NotFound {
+        let host = host.to_owned();
+        DENIED_NAMES.run(move || system::ask(&host)).await
+    } else {
+        let lookup = LOOKUPS.start(host, system::ask).ok_or(failure)?;
+        // It probably waits for the same silent servers.
+        tokio::time::timeout(PATIENCE, lookup.result()).await.unwrap_or(Err(failure))
+    };
+    found.map_err(|_| failure)
+}
+
+/// Starts the second try when the system has failed or is slow. If both fail, the system's error counts.
+async fn with_second_try<F: Future<Output = Found>>(
     system: impl Future<Output = Found>,
     patience: Duration,
     ask: impl FnOnce() -> F,
 ) -> Found {
-    let second = async {
-        tokio::time::sleep(patience).await;
-        ask().await
-    };
+    let mut system = std::pin::pin!(system);
+    match tokio::time::timeout(patience, &mut system).await {
+        Ok(Ok(found)) => return Ok(found),
+        Ok(Err(failure)) => return ask().await.map_err(|_| failure),
+        Err(_) => {}
+    }
+
+    let mut second = std::pin::pin!(ask());
     tokio::select! {
         biased;
-        found = system => found,
-        Reply::Addresses(found) = second => Ok(without_port(found)),
+        found = &mut system => match found {
+            Ok(found) => Ok(found),
+            Err(failure) => second.await.map_err(|_| failure),
+        },
+        found = &mut second => match found {
+            Ok(found) => Ok(found),
+            Err(_) => system.await,
+        },
     }
 }
 
-async fn ask_directly(host: &str) -> Reply {
-    match files::hosts().await.find(host) {
-        Some(listed) => Reply::Addresses(listed.to_vec()),
-        // Only the system knows the number of an IPv6 zone.
-        None if host.contains('%') => Reply::Nothing,
-        None => dns::ask(host, &*files::resolver().await).await,
-    }
+/// This machine's settings for DNS.
+pub async fn resolver() -> Resolver {
+    files::recent().await.resolver.clone()
 }
 
-fn without_port(addresses: Vec<IpAddr>) -> Vec<SocketAddr> {
-    addresses.into_iter().map(|address| SocketAddr::new(address, 0)).collect()
-}
-
-async fn without_thread(host: &str) -> Found {
-    // The name servers have answered for each name in this lane, so a silent zone cannot fill it.
-    static OTHER_SOURCES: LazyLock<Lane> = LazyLock::new(|| Lane::new(THREADS));
-
-    match ask_directly(host).await {
-        Reply::Addresses(found) => Ok(without_port(found)),
-        Reply::Failed(error) => Err(error),
-        Reply::Nothing | Reply::Unusable => {
-            let host = host.to_owned();
-            OTHER_SOURCES.run(move || system::ask(&host)).await
-        }
-    }
-}
-
-/// The name server to mention in a lookup error. We cannot tell which one responded, so use the first.
+/// The name server to mention in a lookup error. Several may have been asked, so use the first.
 pub(crate) async fn first_name_server() -> Option<String> {
-    files::resolver().await.servers.first().map(SocketAddr::to_string)
+    files::recent().await.resolver.servers.first().map(SocketAddr::to_string)
 }
 
 #[cfg(test)]
 mod tests {
-    use std::future::ready;
     use std::net::SocketAddr;
     use std::time::Duration;
 
-    use super::{NameError, Reply, with_second_try};
+    use super::NameError::{NotFound, ServerFailed};
+    use super::{Found, with_second_try};
+
+    async fn after(milliseconds: u64, found: Found) -> Found {
+        tokio::time::sleep(Duration::from_millis(milliseconds)).await;
+        found
+    }
 
     #[tokio::test]
-    async fn a_second_try_overtakes_a_slow_resolver_only_with_addresses() {
-        let address = SocketAddr::from(([10, 0, 0, 1], 0));
-        let race = async |system_ms, reply| {
-            let system = async {
-                tokio::time::sleep(Duration::from_millis(system_ms)).await;
-                Err(NameError::ServerFailed)
-            };
-            with_second_try(system, Duration::ZERO, || ready(reply)).await
-        };
+    async fn a_lookup_fails_only_if_the_system_and_the_second_try_fail() {
+        let found = || Ok(vec![SocketAddr::from(([10, 0, 0, 1], 0))]);
 
-        assert_eq!(race(20_000, Reply::Addresses(vec![address.ip()])).await, Ok(vec![address]));
-        assert_eq!(race(50, Reply::Nothing).await, Err(NameError::ServerFailed));
+        for patience in [Duration::ZERO, Duration::from_secs(1)] {
+            for (system_ms, second_ms) in [(10, 50), (50, 10)] {
+                let race = |system, second| {
+                    with_second_try(after(system_ms, system), patience, move || after(second_ms, second))
+                };
+
+                assert_eq!(race(Err(NotFound), found()).await, found());
+                assert_eq!(race(found(), Err(NotFound)).await, found());
+                assert_eq!(race(Err(ServerFailed), Err(NotFound)).await, Err(ServerFailed));
+            }
+        }
+        assert_eq!(with_second_try(std::future::pending(), Duration::ZERO, || after(0, found())).await, found());
     }
 }

@@ -23,6 +23,12 @@ pub fn hosts() -> io::Result<Vec<u8>> {
     std::fs::read("/etc/hosts")
 }
 
+/// The order of the sources of names, in the format of nsswitch.conf(5). `None` if only the system's resolver knows it.
+#[must_use]
+pub fn nsswitch_conf() -> Option<io::Result<Vec<u8>>> {
+    cfg!(target_os = "linux").then(|| std::fs::read("/etc/nsswitch.conf"))
+}
+
 /// The addresses of all interfaces, interface by interface.
 #[must_use]
 pub fn interfaces() -> Vec<InterfaceAddress> {

@@ -19,6 +19,11 @@ pub fn hosts() -> io::Result<Vec<u8>> {
     std::fs::read(std::path::Path::new(&windows).join(r"System32\drivers\etc\hosts"))
 }
 
+#[must_use]
+pub fn nsswitch_conf() -> Option<io::Result<Vec<u8>>> {
+    None
+}
+
 pub fn resolv_conf() -> io::Result<Vec<u8>> {
     let adapters = ipconfig::get_adapters().map_err(io::Error::other)?;
     // An adapter without IPv6 name servers lists made-up ones in fec0::/10.
