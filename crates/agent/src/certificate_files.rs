@@ -3,16 +3,15 @@
 //! A CA file may keep old and unrelated authorities. So only those count that have signed the agent's own certificate.
 //! If there is none, the one that lasts longest counts.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Read as _};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use x509_parser::pem::Pem;
+use x509_parser::parse_x509_certificate;
 
-/// The same limits as when the files are loaded for use.
+/// The same limit as when the files are loaded for use.
 const FILE_BYTES_MAX: u64 = 16 << 20;
-const CA_FILES_MAX: usize = 4096;
 /// Far more than any chain has.
 const CHAIN_MAX: usize = 16;
 
@@ -85,33 +84,31 @@ impl CertificateFiles {
     }
 }
 
-/// The certificates of a file, or of all files in a directory.
+/// The certificates of a file, or of all files below a directory.
 #[expect(clippy::disallowed_methods, reason = "runs in a lane")]
 fn certificates_at(path: &Path) -> io::Result<Vec<Parsed>> {
-    let paths: Vec<PathBuf> = if path.is_dir() {
-        let entries = fs::read_dir(path)?.take(CA_FILES_MAX).flatten();
-        entries.map(|entry| entry.path()).filter(|path| path.is_file()).collect()
-    } else {
-        vec![path.to_owned()]
-    };
     let mut found = Vec::new();
-    for path in paths {
+    let mut failure = io::Error::other("no certificate was found");
+    for file in net::tls::ca_files(path)? {
         let mut text = Vec::new();
-        File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut text)?;
-        found.extend(Pem::iter_from_buffer(&text).map_while(Result::ok).filter_map(|block| parse(&block)));
+        if let Err(error) = File::open(file).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut text)) {
+            failure = error;
+        }
+
+        let certificates = net::tls::certificates(net::tls::pem_text(&text).as_bytes());
+        found.extend(certificates.iter().filter_map(|der| parse(der)));
     }
-    if found.is_empty() { Err(io::Error::other("no certificate was found")) } else { Ok(found) }
+    if found.is_empty() { Err(failure) } else { Ok(found) }
 }
 
-/// `None` for other blocks, such as a key.
-fn parse(block: &Pem) -> Option<Parsed> {
-    let certificate = block.parse_x509().ok()?;
+fn parse(der: &[u8]) -> Option<Parsed> {
+    let (_, certificate) = parse_x509_certificate(der).ok()?;
     let validity = certificate.validity();
     Some(Parsed {
         subject: certificate.subject().to_string(),
         issuer: certificate.issuer().to_string(),
         validity: validity.not_before.timestamp()..validity.not_after.timestamp(),
-        der: block.contents.clone(),
+        der: der.to_vec(),
     })
 }
 

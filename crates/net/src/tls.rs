@@ -16,6 +16,7 @@ pub mod mesh;
 mod p521;
 pub mod rpc;
 pub mod server;
+mod trust;
 mod verifier;
 pub mod x509;
 
@@ -39,6 +40,7 @@ use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo};
 
 use self::identity::read_identity;
 pub use self::identity::{PemIdentity, check_authorities};
+pub use self::trust::ca_files;
 use crate::blocking::{CREDENTIALS, Lane};
 use crate::dial::{Socket, Stream};
 
@@ -47,13 +49,12 @@ pub use error::{TlsError, io_error_text};
 
 /// The size limit for CA data, far above what a few certificates need.
 const PEM_BYTES_MAX: u64 = 16 << 20;
-/// How many files of a CA directory are read.
-const CA_FILES_MAX: usize = 4096;
 
 /// Trusted authorities, our own certificate, and the expected server name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
     pub ca_file: Option<PathBuf>,
+    /// A directory with its subdirectories. It is not read if there is a `ca_file`.
     pub ca_path: Option<PathBuf>,
     /// CA certificates as PEM text, in addition to those from files.
     pub ca_pem: Option<String>,
@@ -165,54 +166,20 @@ impl Settings {
         Ok(Connector::new(Arc::new(provider), self.is_tls13_only, verifier, identity)?)
     }
 
-    #[expect(clippy::disallowed_methods, reason = "runs at start-up, or in a lane")]
     fn roots(&self) -> Result<Vec<CertificateDer<'static>>, SettingsError> {
-        let mut roots = Vec::new();
-        if let Some(file) = &self.ca_file {
-            let pem = read_bounded(file).map_err(|error| SettingsError::CaFile(open_error(file, &error)))?;
-            let found = certificates(&pem);
-            if found.is_empty() {
-                return Err(SettingsError::CaPem(file.display().to_string()));
-            }
-            roots.extend(found);
-        }
-        if let Some(directory) = &self.ca_path {
-            // Compat: Go walks the directory, and its error has no other prefix than the call that failed. If the path
-            // is a file, only that file is read.
-            let fail = |error: &io::Error| {
-                SettingsError::CaWalk(format!("lstat {}: {}", directory.display(), go::reason(error)))
-            };
-            let mut files = Vec::new();
-            if directory.is_file() {
-                files.push(directory.clone());
-            } else {
-                for entry in fs::read_dir(directory).map_err(|error| fail(&error))?.take(CA_FILES_MAX) {
-                    let path = entry.map_err(|error| fail(&error))?.path();
-                    if path.is_file() {
-                        files.push(path);
-                    }
-                }
-            }
-            files.sort();
-            for file in files {
-                let pem = read_bounded(&file).map_err(|error| SettingsError::CaPath(open_error(&file, &error)))?;
-                let found = certificates(&pem);
-                if found.is_empty() {
-                    return Err(SettingsError::CaPem(file.display().to_string()));
-                }
-                roots.extend(found);
-            }
-        }
+        let mut roots = match (&self.ca_file, &self.ca_path) {
+            (Some(file), _) => trust::in_file(file)?,
+            (None, Some(path)) => trust::below(path)?,
+            (None, None) if self.ca_pem.is_none() => trust::of_system(),
+            (None, None) => Vec::new(),
+        };
+
         if let Some(pem) = &self.ca_pem {
             let found = certificates(pem.as_bytes());
             if found.is_empty() {
                 return Err(SettingsError::CaPem("PEM".to_owned()));
             }
             roots.extend(found);
-        }
-        if self.ca_file.is_none() && self.ca_path.is_none() && self.ca_pem.is_none() {
-            // Certificates that cannot be read are left out without an error, as in Go.
-            roots = rustls_native_certs::load_native_certs().certs;
         }
         Ok(roots)
     }
@@ -280,8 +247,18 @@ pub fn pem_text(file: &[u8]) -> String {
     file.iter().filter(|byte| (1..0x80).contains(*byte)).map(|byte| char::from(*byte)).collect()
 }
 
-fn certificates(pem: &[u8]) -> Vec<CertificateDer<'static>> {
-    rustls_pemfile::certs(&mut &*pem).filter_map(Result::ok).collect()
+/// The certificates in a PEM text. Each block is read by itself, so one that is cut off does not hide the next.
+#[must_use]
+pub fn certificates(pem: &[u8]) -> Vec<CertificateDer<'static>> {
+    let begins_block = |at: &usize| *at == 0 || pem[at - 1..].starts_with(b"\n-----BEGIN ");
+    let mut bounds: Vec<usize> = (0..pem.len()).filter(begins_block).collect();
+    bounds.push(pem.len());
+
+    let mut found = Vec::new();
+    for block in bounds.windows(2) {
+        found.extend(rustls_pemfile::certs(&mut &pem[block[0]..block[1]]).filter_map(Result::ok));
+    }
+    found
 }
 
 /// The first certificate of a PEM file, in DER.

@@ -1,5 +1,8 @@
 //! Finds the agent's gRPC port, for the programs whose configuration names it.
 
+use std::io;
+use std::path::Path;
+
 use go::flags::{Flag, Kind};
 use serde_json::Value;
 
@@ -55,17 +58,23 @@ pub(super) fn grpc_address(invocation: &mut Invocation<'_>) -> Result<String, Co
     }
 }
 
-/// The certificates in a PEM file or in a directory of them. Keys in the same files are left out.
+/// The certificates in a PEM file or below a directory. Keys in the same files are left out.
 pub(super) fn authorities(path: &str) -> Result<String, String> {
     const END: &str = "-----END CERTIFICATE-----";
-    let mut files = match std::fs::read_dir(path) {
-        Ok(entries) => entries.flatten().map(|entry| entry.path()).filter(|path| path.is_file()).collect(),
-        Err(_) => vec![std::path::PathBuf::from(path)],
-    };
-    files.sort();
+    let failure = |file: &Path, error: io::Error| format!("open {}: {}", file.display(), go::reason(&error));
+    let top = Path::new(path);
+    // A pipe is neither a file nor a directory.
+    let files =
+        if top.is_dir() { net::tls::ca_files(top).map_err(|error| failure(top, error))? } else { vec![top.into()] };
+
     let mut pem = String::new();
     for file in files {
-        let bytes = std::fs::read(&file).map_err(|error| format!("open {}: {}", file.display(), go::reason(&error)))?;
+        let bytes = match std::fs::read(&file) {
+            Ok(bytes) => bytes,
+            Err(error) if file == top || file.parent() == Some(top) => return Err(failure(&file, error)),
+            // A subdirectory may also hold other files, such as keys.
+            Err(_) => continue,
+        };
         for part in net::tls::pem_text(&bytes).split_inclusive(END).filter(|part| part.ends_with(END)) {
             pem.extend(part.rfind("-----BEGIN").map(|start| format!("{}\n", &part[start..])));
         }

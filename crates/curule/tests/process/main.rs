@@ -144,6 +144,7 @@ mod takeover;
 mod target;
 mod tls;
 mod token_names;
+mod trusted_authorities;
 mod unsynced;
 mod upkeep;
 mod vanished_clients;

@@ -3,6 +3,7 @@
 //! Invariants: unknown values are zero, as in Consul. If a whole part cannot be read, it is null, and `Errors`
 //! has an entry for it.
 
+pub mod authorities;
 mod facts;
 pub mod network;
 #[cfg_attr(target_os = "linux", path = "linux/mod.rs")]
