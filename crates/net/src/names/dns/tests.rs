@@ -4,12 +4,12 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use domain::base::iana::Rcode;
-use domain::base::{Message, MessageBuilder, Rtype};
+use domain::base::{Message, MessageBuilder, Name, Rtype};
 use domain::rdata::{A, Aaaa};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, UdpSocket};
 
-use super::{Miss, NameError, Resolver};
+use super::{Miss, NameError, Progress, Resolver};
 
 /// What a server sees of a query.
 struct Query {
@@ -169,4 +169,21 @@ async fn servers_take_turns_with_rotate() {
     let resolver = resolver("rotate", &[|_| Says::Addresses(1), |_| Says::Addresses(2)]).await;
 
     assert_ne!(count(&resolver, "db.").await, count(&resolver, "db.").await);
+}
+
+#[test]
+fn only_a_dropped_aaaa_query_is_not_repeated() {
+    let is_done = |answered: Rtype, dropped: Rtype| {
+        let mut query = MessageBuilder::new_vec().question();
+        query.push((Name::root_vec(), answered)).unwrap();
+        let packet = response(query.as_slice(), false, |_| Says::Addresses(1)).unwrap();
+
+        let mut progress = Progress::new(&[]);
+        progress.note(answered, Ok(Message::from_octets(packet).unwrap()));
+        progress.note(dropped, Err(NameError::TimedOut));
+        progress.is_done()
+    };
+
+    assert!(is_done(Rtype::A, Rtype::AAAA));
+    assert!(!is_done(Rtype::AAAA, Rtype::A));
 }
