@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -87,8 +87,12 @@ impl Port {
 }
 
 fn accepts(bound: IpAddr, target: IpAddr) -> bool {
-    // Linux takes a connection to the unspecified address for one to loopback.
-    let target = if target == Ipv4Addr::UNSPECIFIED { Ipv4Addr::LOCALHOST.into() } else { target.to_canonical() };
+    // Linux takes a connection to an unspecified address for one to loopback. After `::`, the dialer also tries `0.0.0.0`.
+    if target.is_unspecified() {
+        return accepts(bound, Ipv4Addr::LOCALHOST.into()) || target.is_ipv6() && bound == Ipv6Addr::LOCALHOST;
+    }
+
+    let target = target.to_canonical();
     bound == target || bound.is_unspecified() && (bound.is_ipv6() || target.is_ipv4()) && is_own(target)
 }
 
@@ -174,6 +178,9 @@ mod tests {
             ("127.0.0.2", "127.0.0.2", true),
             ("127.0.0.2", "127.0.0.3", false),
             ("127.0.0.1", "0.0.0.0", true),
+            ("0.0.0.0", "::", true),
+            ("::1", "::", true),
+            ("::1", "0.0.0.0", false),
             ("0.0.0.0", "127.0.0.3", true),
             ("0.0.0.0", "::1", false),
             ("::", "127.0.0.1", true),
