@@ -12,7 +12,7 @@ const OWN: &str = "fd08::fe";
 
 #[test]
 fn a_wildcard_is_every_address_of_the_machine() {
-    in_own_network("addresses::a_wildcard_is_every_address_of_the_machine", |net| {
+    in_own_network(|net| {
         let node = net.node(1);
         run(&format!("ip address add {OWN}/64 dev control nodad"));
         // A second address for each protocol, like a virtual IP.
@@ -54,7 +54,7 @@ fn ipv4_clients_are_known_by_their_address() {
 /// The default bind address, and an IPv6 address to advertise.
 #[test]
 fn agents_meet_over_ipv6() {
-    in_own_network("addresses::agents_meet_over_ipv6", |net| {
+    in_own_network(|net| {
         let nodes = [net.node(1), net.node(2)];
         let agents = nodes.iter().zip(["server", "client"]).enumerate().map(|(at, (node, name))| {
             let address = format!("fd07::{}", at + 1);

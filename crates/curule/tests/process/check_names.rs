@@ -44,7 +44,7 @@ fn zone(name: &str) -> Says {
 
 #[test]
 fn a_silent_search_domain_hides_no_later_one() {
-    in_own_network("check_names::a_silent_search_domain_hides_no_later_one", |_| {
+    in_own_network(|_| {
         name_server::start(53, zone);
 
         let resolv_conf = "search first.test second.test\noptions timeout:1 attempts:1";
@@ -59,7 +59,7 @@ fn a_silent_search_domain_hides_no_later_one() {
 
 #[test]
 fn all_lines_of_the_hosts_file_count_also_with_a_final_dot() {
-    in_own_network("check_names::all_lines_of_the_hosts_file_count_also_with_a_final_dot", |_| {
+    in_own_network(|_| {
         let home = home("", "files dns", "127.0.0.8 db.test\n127.0.0.9 db.test\n");
         replace(&home, "host.conf", "");
         let agent = home.start();
@@ -71,7 +71,7 @@ fn all_lines_of_the_hosts_file_count_also_with_a_final_dot() {
 
 #[test]
 fn a_slow_name_server_keeps_its_place_before_the_hosts_file() {
-    in_own_network("check_names::a_slow_name_server_keeps_its_place_before_the_hosts_file", |_| {
+    in_own_network(|_| {
         name_server::start(53, zone);
         let resolv_conf = "search first.test second.test\noptions timeout:3 attempts:1";
         let home = home(resolv_conf, "dns files", "127.0.0.8 db web\n");
@@ -84,7 +84,7 @@ fn a_slow_name_server_keeps_its_place_before_the_hosts_file() {
 
 #[test]
 fn names_that_only_the_system_knows_are_found() {
-    in_own_network("check_names::names_that_only_the_system_knows_are_found", |_| {
+    in_own_network(|_| {
         name_server::start(53, zone);
         let home = home("", "files dns", "").under(&["env", "LOCALDOMAIN=second.test"]);
         let agent = home.start();
@@ -96,7 +96,7 @@ fn names_that_only_the_system_knows_are_found() {
 
 #[test]
 fn the_ipv6_wildcard_reaches_a_machine_without_ipv6() {
-    in_own_network("check_names::the_ipv6_wildcard_reaches_a_machine_without_ipv6", |_| {
+    in_own_network(|_| {
         // A kernel without IPv6 lacks the file.
         let _ = std::fs::write("/proc/sys/net/ipv6/conf/lo/disable_ipv6", "1");
         let home = Home::dev();

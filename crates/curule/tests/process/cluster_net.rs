@@ -32,7 +32,7 @@ fn write(agent: &Agent, key: &str, value: &str) -> bool {
 
 #[test]
 fn a_leader_that_is_cut_off_speaks_for_nobody() {
-    in_own_network("cluster_net::a_leader_that_is_cut_off_speaks_for_nobody", |net| {
+    in_own_network(|net| {
         let servers = three_with(net, CONFIG);
         let all: Vec<&Server> = servers.iter().collect();
         let old = leading(&all);
@@ -63,7 +63,7 @@ fn a_leader_that_is_cut_off_speaks_for_nobody() {
 
 #[test]
 fn a_leader_behind_a_firewall_passes_its_writes_on_to_the_next_one() {
-    in_own_network("cluster_net::a_leader_behind_a_firewall_passes_its_writes_on_to_the_next_one", |net| {
+    in_own_network(|net| {
         let servers = three_with(net, r#"performance { rpc_hold_timeout = "30s" }"#);
         let mut others: Vec<&Server> = servers.iter().collect();
         let old = others.remove(leading(&others));
@@ -83,7 +83,7 @@ fn a_leader_behind_a_firewall_passes_its_writes_on_to_the_next_one() {
 
 #[test]
 fn lost_packets_lose_no_writes() {
-    in_own_network("cluster_net::lost_packets_lose_no_writes", |net| {
+    in_own_network(|net| {
         let servers = three_with(net, CONFIG);
         let all: Vec<&Server> = servers.iter().collect();
         for server in &all {

@@ -58,7 +58,7 @@ fn make_policy(agent: &Agent, name: &str) {
 
 #[test]
 fn three_datacenters_go_through_partitions_and_losses() {
-    in_own_network("datacenters_net::three_datacenters_go_through_partitions_and_losses", |net: &Net| {
+    in_own_network(|net: &Net| {
         let nodes: Vec<Node> = (1..=4).map(|number| net.node(number)).collect();
         let [one, two, other_two, three] = &nodes[..] else { unreachable!("there are four") };
         let home1 = home(one, "dc1", "a1", None, None);
@@ -119,7 +119,7 @@ fn three_datacenters_go_through_partitions_and_losses() {
 
 #[test]
 fn a_server_that_is_cut_off_does_not_bring_a_token_back() {
-    in_own_network("datacenters_net::a_server_that_is_cut_off_does_not_bring_a_token_back", |net: &Net| {
+    in_own_network(|net: &Net| {
         let [one, other_one, two, three] = [1, 2, 3, 4].map(|number| net.node(number));
         let homes = [
             home(&one, "dc1", "a1", None, None),
@@ -166,7 +166,7 @@ fn a_server_that_is_cut_off_does_not_bring_a_token_back() {
 
 #[test]
 fn a_server_that_is_cut_off_does_not_revert_a_mirrored_key() {
-    in_own_network("datacenters_net::a_server_that_is_cut_off_does_not_revert_a_mirrored_key", |net: &Net| {
+    in_own_network(|net: &Net| {
         let [one, other_one, two] = [1, 2, 3].map(|number| net.node(number));
         let mirror = format!(r#"kv_mirrors = [{{ datacenter = "dc1", prefix = "shared/", token = "{ROOT}" }}]"#);
         let homes = [

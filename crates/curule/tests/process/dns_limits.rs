@@ -43,7 +43,7 @@ fn a_resolver_on_loopback_gets_the_size_that_it_offers() {
 
 #[test]
 fn a_public_address_gets_less_and_the_log_says_so() {
-    in_own_network("dns_limits::a_public_address_gets_less_and_the_log_says_so", |_| {
+    in_own_network(|_| {
         netns::run("ip address add 192.0.2.1/32 dev lo");
         let home = Home::dev().client(Ipv4Addr::new(192, 0, 2, 1));
         let agent = home.start();

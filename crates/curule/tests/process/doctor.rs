@@ -160,7 +160,7 @@ fn a_server_that_was_removed_is_still_named() {
 
 #[test]
 fn closed_ports_are_named() {
-    in_own_network("doctor::closed_ports_are_named", |net| {
+    in_own_network(|net| {
         let nodes = [1, 2].map(|number| net.node(number));
         let home = nodes[0].houses(Home::durable().config(FAST).flag("-node=s"));
         let servers = [{

@@ -264,7 +264,7 @@ fn only_a_token_that_may_write_a_check_sees_its_headers() {
 
 #[test]
 fn an_agent_without_a_route_is_no_witness() {
-    in_own_network("external_checks::an_agent_without_a_route_is_no_witness", |_| {
+    in_own_network(|_| {
         let home = Home::dev().config(r#"external_checks { enabled = true allowed_cidrs = ["10.9.0.0/24"] }"#);
         let agent = home.start();
         for (number, route) in (1..).zip(["unreachable", "blackhole", "prohibit"]) {

@@ -51,15 +51,15 @@ fn kill_in_turn(net: &Net, pause: Duration) {
 
 #[test]
 fn with_a_second_between() {
-    in_own_network("fail_in_turn::with_a_second_between", |net| kill_in_turn(net, Duration::from_secs(1)));
+    in_own_network(|net| kill_in_turn(net, Duration::from_secs(1)));
 }
 
 #[test]
 fn with_five_seconds_between() {
-    in_own_network("fail_in_turn::with_five_seconds_between", |net| kill_in_turn(net, Duration::from_secs(5)));
+    in_own_network(|net| kill_in_turn(net, Duration::from_secs(5)));
 }
 
 #[test]
 fn with_fifteen_seconds_between() {
-    in_own_network("fail_in_turn::with_fifteen_seconds_between", |net| kill_in_turn(net, Duration::from_secs(15)));
+    in_own_network(|net| kill_in_turn(net, Duration::from_secs(15)));
 }

@@ -62,7 +62,7 @@ fn the_tls_port_follows_its_settings() {
 
 #[test]
 fn only_a_default_port_may_be_in_use() {
-    in_own_network("grpc_ports::only_a_default_port_may_be_in_use", |_| {
+    in_own_network(|_| {
         let _taken = [8502, 9502].map(|port| TcpListener::bind(("127.0.0.1", port)).unwrap());
         let home = Home::dev().flag("-grpc-port=8502");
         let _agent = home.start();

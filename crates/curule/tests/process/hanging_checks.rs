@@ -52,7 +52,7 @@ fn more_targets_hang_than_the_agent_has_files() {
 
 #[test]
 fn a_silent_name_server_delays_no_other_name() {
-    in_own_network("hanging_checks::a_silent_name_server_delays_no_other_name", |_| {
+    in_own_network(|_| {
         let home = Home::dev();
         let _silent = UdpSocket::bind("127.0.0.1:53").unwrap();
         replace(&home, "resolv.conf", "nameserver 127.0.0.1\noptions timeout:30 attempts:5\n");
@@ -67,7 +67,7 @@ fn a_silent_name_server_delays_no_other_name() {
 
 #[test]
 fn a_silent_address_leaves_time_for_the_next_one() {
-    in_own_network("hanging_checks::a_silent_address_leaves_time_for_the_next_one", |_| {
+    in_own_network(|_| {
         let home = Home::dev();
         replace(&home, "hosts", "10.8.0.253 db.test\n10.8.0.254 db.test\n");
         replace(&home, "gai.conf", "precedence ::ffff:10.8.0.253/128 100\n");

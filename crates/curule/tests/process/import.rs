@@ -76,7 +76,7 @@ fn a_refused_import_changes_nothing() {
 #[test]
 fn an_imported_cluster_keeps_its_state_and_identity() {
     // The servers find each other at the addresses that Consul has recorded.
-    in_own_network("import::an_imported_cluster_keeps_its_state_and_identity", |_| {
+    in_own_network(|_| {
         let old = stopped_cluster();
         let before = contents(old.path());
         let servers = [(2, "-first"), (1, "-join"), (3, "-join")].map(|(number, role)| {

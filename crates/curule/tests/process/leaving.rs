@@ -9,7 +9,7 @@ use crate::upkeep::{Server, three, three_with, voters, writes};
 /// Like a systemd restart with `leave_on_terminate`.
 #[test]
 fn each_server_leaves_in_turn_and_returns() {
-    in_own_network("leaving::each_server_leaves_in_turn_and_returns", |net| {
+    in_own_network(|net| {
         let mut servers = three_with(net, "leave_on_terminate = true");
         for _ in 0..3 {
             let Server { node, home, process } = servers.remove(0);
@@ -25,7 +25,7 @@ fn each_server_leaves_in_turn_and_returns() {
 
 #[test]
 fn a_server_that_leaves_while_another_one_is_down_is_needed_again() {
-    in_own_network("leaving::a_server_that_leaves_while_another_one_is_down_is_needed_again", |net| {
+    in_own_network(|net| {
         let mut servers = three(net);
         let failed = servers.remove(0);
         failed.process.crash();
@@ -41,7 +41,7 @@ fn a_server_that_leaves_while_another_one_is_down_is_needed_again() {
 
 #[test]
 fn two_leave_at_the_same_time_and_the_last_one_goes_on() {
-    in_own_network("leaving::two_leave_at_the_same_time_and_the_last_one_goes_on", |net| {
+    in_own_network(|net| {
         let mut servers = three_with(net, "leave_on_terminate = true");
         let mut leaving = servers.split_off(1);
         for server in &leaving {

@@ -37,11 +37,11 @@ const TRIAL: &str = "set -e
 const NEAR: &str = "near";
 const FAR: &str = "far";
 
-/// Runs the calling test, identified by name, in a private network.
+/// Runs the calling test in a private network.
 ///
 /// If the system does not allow that, prints a notice (bypassing output capture) and skips the test.
 #[track_caller]
-pub(crate) fn in_own_network(test: &str, body: impl FnOnce(&Net)) {
+pub(crate) fn in_own_network(body: impl FnOnce(&Net)) {
     if env::var_os(INSIDE).is_some() {
         return body(&Net::new());
     }
@@ -55,6 +55,9 @@ pub(crate) fn in_own_network(test: &str, body: impl FnOnce(&Net)) {
         eprintln!("no network namespaces: {reason}");
         return skipped(Missing::Namespaces);
     }
+
+    let thread = std::thread::current();
+    let test = thread.name().expect("the runner names the thread after its test");
     let home = Home::bare();
     let log = home.path().join("inner");
     let mut inner = Command::new("sh")

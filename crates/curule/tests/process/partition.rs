@@ -96,7 +96,7 @@ fn reconnect(members: &[&Member]) {
 
 #[test]
 fn who_is_killed_fails_and_comes_back() {
-    in_own_network("partition::who_is_killed_fails_and_comes_back", |net| {
+    in_own_network(|net| {
         let [first, second, third] = members(net, QUICK);
         third.process.crash();
         all_see(&[&first, &second], &third.name, Some("critical"));
@@ -111,7 +111,7 @@ fn who_is_killed_fails_and_comes_back() {
 
 #[test]
 fn who_is_frozen_fails_and_says_that_it_is_alive() {
-    in_own_network("partition::who_is_frozen_fails_and_says_that_it_is_alive", |net| {
+    in_own_network(|net| {
         let [first, second, third] = members(net, QUICK);
         third.process.signal(Signal::SIGSTOP);
         all_see(&[&first, &second], &third.name, Some("critical"));
@@ -125,7 +125,7 @@ fn who_is_frozen_fails_and_says_that_it_is_alive() {
 
 #[test]
 fn two_sides_fail_for_each_other_and_meet_again() {
-    in_own_network("partition::two_sides_fail_for_each_other_and_meet_again", |net| {
+    in_own_network(|net| {
         let [a, b, c, d] = members(net, QUICK);
         let far = [&c.node, &d.node];
         separate(&far);
@@ -140,7 +140,7 @@ fn two_sides_fail_for_each_other_and_meet_again() {
 
 #[test]
 fn who_is_cut_off_fails_for_all_and_they_for_it() {
-    in_own_network("partition::who_is_cut_off_fails_for_all_and_they_for_it", |net| {
+    in_own_network(|net| {
         let [a, b, c] = members(net, QUICK);
         c.node.cut();
         fail_for_each_other(&[&a, &b], &[&c]);
@@ -152,7 +152,7 @@ fn who_is_cut_off_fails_for_all_and_they_for_it() {
 
 #[test]
 fn who_leaves_is_taken_out_everywhere() {
-    in_own_network("partition::who_leaves_is_taken_out_everywhere", |net| {
+    in_own_network(|net| {
         let [first, second, mut third] = members(net, QUICK);
         third.process.put("/v1/agent/leave", "").status(200);
         assert_eq!(third.process.wait(), 0);
@@ -172,7 +172,7 @@ fn nobody_fails_for_being_heard_badly() {
     const LOST_PER_CABLE: u32 = 5;
     const ENOUGH_LOST: u64 = 50;
     const STALL: Duration = Duration::from_millis(40);
-    in_own_network("partition::nobody_fails_for_being_heard_badly", |net| {
+    in_own_network(|net| {
         let all: [Member; 3] = members(net, FORGIVING);
         for member in &all {
             member.node.lose(LOST_PER_CABLE);

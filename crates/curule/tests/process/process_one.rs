@@ -16,7 +16,7 @@ fn children(parent: &str) -> Vec<String> {
 
 #[test]
 fn orphans_are_reaped_and_signals_reach_the_agent() {
-    in_own_network("process_one::orphans_are_reaped_and_signals_reach_the_agent", |_| {
+    in_own_network(|_| {
         let home = Home::dev().config("enable_script_checks = true skip_leave_on_interrupt = false").under(&[
             "unshare",
             "--pid",

@@ -138,7 +138,7 @@ fn every_sample_has_the_expected_result() {
 
 #[test]
 fn templates_find_the_address() {
-    in_own_network("samples::templates_find_the_address", |_| {
+    in_own_network(|_| {
         for line in ["link delete control", "link add eth0 up type bridge", "address add 10.0.0.5/16 dev eth0"] {
             run(&format!("ip {line}"));
         }
@@ -153,7 +153,7 @@ fn templates_find_the_address() {
 
 #[test]
 fn ambiguous_ports_stay_closed() {
-    in_own_network("samples::ambiguous_ports_stay_closed", |_| {
+    in_own_network(|_| {
         for (name, expected) in SAMPLES {
             let Warns(words) = expected else { continue };
             let home = Home::bare();

@@ -157,7 +157,7 @@ fn a_server_that_is_frozen_holds_nobody_up_for_long() {
 
 #[test]
 fn a_watch_fails_soon_if_its_agent_is_cut_off() {
-    in_own_network("servers_away::a_watch_fails_soon_if_its_agent_is_cut_off", |net| {
+    in_own_network(|net| {
         let [near, far] = [1, 2].map(|number| net.node(number));
         let server_home = near.houses(server_home("s1", FAST, &["-bootstrap-expect=1"]));
         let server = server_home.start();

@@ -84,7 +84,7 @@ fn a_certificate_that_is_cut_off_hides_no_other() {
 
 #[test]
 fn each_variable_replaces_only_its_part_of_the_system() {
-    in_own_network("trusted_authorities::each_variable_replaces_only_its_part_of_the_system", |_| {
+    in_own_network(|_| {
         let server = Server::start();
         server.home.write("other/ca.pem", &server.other);
         server.home.write("system/ca-certificates.crt", &server.authority);

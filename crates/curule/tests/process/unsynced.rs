@@ -118,7 +118,7 @@ fn client_of_follower(node: &Node, servers: &[Server]) -> (Member, usize) {
 
 #[test]
 fn a_read_leaves_a_server_whose_rpc_port_is_silent() {
-    in_own_network("unsynced::a_read_leaves_a_server_whose_rpc_port_is_silent", |net| {
+    in_own_network(|net| {
         let servers = three_with(net, PATIENT);
         let node = net.node(4);
         let (_home, client) = client_on(&node, &servers);
@@ -132,7 +132,7 @@ fn a_read_leaves_a_server_whose_rpc_port_is_silent() {
 
 #[test]
 fn a_read_waits_for_only_one_of_several_blocked_ports() {
-    in_own_network("unsynced::a_read_waits_for_only_one_of_several_blocked_ports", |net| {
+    in_own_network(|net| {
         let servers = three_with(net, PATIENT);
         let node = net.node(4);
         node.block_rpc("10.7.0.0/24");
@@ -147,7 +147,7 @@ fn a_read_waits_for_only_one_of_several_blocked_ports() {
 
 #[test]
 fn a_connection_ends_when_its_data_is_not_acknowledged() {
-    in_own_network("unsynced::a_connection_ends_when_its_data_is_not_acknowledged", |net| {
+    in_own_network(|net| {
         let servers = three_with(net, PATIENT);
         let node = net.node(4);
         let home = home_on(&node, "c1").flag(format!("-retry-join={}", servers[0].node.address()));
@@ -166,7 +166,7 @@ fn a_connection_ends_when_its_data_is_not_acknowledged() {
 
 #[test]
 fn a_write_outlasts_a_short_block_of_all_ports() {
-    in_own_network("unsynced::a_write_outlasts_a_short_block_of_all_ports", |net| {
+    in_own_network(|net| {
         let servers = three_with(net, PATIENT);
         let node = net.node(4);
         let (_home, client) = client_on(&node, &servers);
@@ -185,7 +185,7 @@ fn a_write_outlasts_a_short_block_of_all_ports() {
 
 #[test]
 fn a_forwarded_write_outlasts_a_block_that_ends_with_another_leader() {
-    in_own_network("unsynced::a_forwarded_write_outlasts_a_block_that_ends_with_another_leader", |net| {
+    in_own_network(|net| {
         let servers = three_with(net, PATIENT);
         let [old, follower, next] = [0, 1, 2].map(|at| &servers[at]);
         block_forwarding(follower, old);
@@ -203,7 +203,7 @@ fn a_forwarded_write_outlasts_a_block_that_ends_with_another_leader() {
 
 #[test]
 fn a_write_waits_for_a_leader_that_hands_over_during_a_short_block() {
-    in_own_network("unsynced::a_write_waits_for_a_leader_that_hands_over_during_a_short_block", |net| {
+    in_own_network(|net| {
         let servers = three_with(net, PATIENT);
         let [old, follower, next] = [0, 1, 2].map(|at| &servers[at]);
         block_forwarding(follower, old);
@@ -221,7 +221,7 @@ fn a_write_waits_for_a_leader_that_hands_over_during_a_short_block() {
 
 #[test]
 fn a_write_outlasts_a_block_between_all_servers_that_is_longer_than_the_hold() {
-    in_own_network("unsynced::a_write_outlasts_a_block_between_all_servers_that_is_longer_than_the_hold", |net| {
+    in_own_network(|net| {
         let servers =
             three_with(net, &PATIENT.replace("raft_multiplier", r#"rpc_hold_timeout = "10s" raft_multiplier"#));
         let follower = &servers.iter().find(|server| !leads(server)).expect("one of them follows").process;
@@ -241,7 +241,7 @@ fn a_write_outlasts_a_block_between_all_servers_that_is_longer_than_the_hold() {
 
 #[test]
 fn a_leader_that_is_cut_off_stops_saying_so_before_it_steps_down() {
-    in_own_network("unsynced::a_leader_that_is_cut_off_stops_saying_so_before_it_steps_down", |net| {
+    in_own_network(|net| {
         let servers = three_with(net, "performance { raft_multiplier = 10 }");
         let leader = servers.iter().find(leads).expect("one of them leads");
         let losses = || leader.home.log().matches("leadership lost").count();
@@ -256,7 +256,7 @@ fn a_leader_that_is_cut_off_stops_saying_so_before_it_steps_down() {
 
 #[test]
 fn a_follower_forwards_new_writes_as_soon_as_a_block_has_ended() {
-    in_own_network("unsynced::a_follower_forwards_new_writes_as_soon_as_a_block_has_ended", |net| {
+    in_own_network(|net| {
         let servers = three_with(net, PATIENT);
         let [leader, follower] = [0, 1].map(|at| &servers[at]);
         block_forwarding(follower, leader);
@@ -274,7 +274,7 @@ fn a_follower_forwards_new_writes_as_soon_as_a_block_has_ended() {
 
 #[test]
 fn a_read_does_not_wait_for_old_connections_after_a_block() {
-    in_own_network("unsynced::a_read_does_not_wait_for_old_connections_after_a_block", |net| {
+    in_own_network(|net| {
         let servers = three_with(net, PATIENT);
         let node = net.node(4);
         let (home, client) = client_on(&node, &servers);
@@ -304,7 +304,7 @@ fn a_read_does_not_wait_for_old_connections_after_a_block() {
 
 #[test]
 fn a_write_is_not_sent_to_a_server_that_is_known_to_be_silent() {
-    in_own_network("unsynced::a_write_is_not_sent_to_a_server_that_is_known_to_be_silent", |net| {
+    in_own_network(|net| {
         let servers = three_with(net, PATIENT);
         let node = net.node(4);
         let (_home, client) = client_on(&node, &servers);
@@ -328,7 +328,7 @@ fn a_write_is_not_sent_to_a_server_that_is_known_to_be_silent() {
 
 #[test]
 fn failing_instances_leave_discovery_although_the_rpc_port_is_blocked() {
-    in_own_network("unsynced::failing_instances_leave_discovery_although_the_rpc_port_is_blocked", |net| {
+    in_own_network(|net| {
         let (servers, node, (_home, client)) = with_instances(net);
         let server = &servers[0].process;
 
@@ -347,7 +347,7 @@ fn failing_instances_leave_discovery_although_the_rpc_port_is_blocked() {
 
 #[test]
 fn a_held_result_does_not_undo_the_report_of_a_recovery() {
-    in_own_network("unsynced::a_held_result_does_not_undo_the_report_of_a_recovery", |net| {
+    in_own_network(|net| {
         let (servers, node, (_home, client)) = with_instances(net);
         let server = &servers[0].process;
 
@@ -377,7 +377,7 @@ fn a_held_result_does_not_undo_the_report_of_a_recovery() {
 
 #[test]
 fn failing_instances_leave_discovery_although_udp_is_blocked_too() {
-    in_own_network("unsynced::failing_instances_leave_discovery_although_udp_is_blocked_too", |net| {
+    in_own_network(|net| {
         let (servers, node, (_home, client)) = with_instances(net);
         let server = &servers[0].process;
 
@@ -407,7 +407,7 @@ fn a_failure_is_reported_although_the_token_of_its_service_is_gone() {
 
 #[test]
 fn a_result_goes_to_another_server_if_one_is_silent() {
-    in_own_network("unsynced::a_result_goes_to_another_server_if_one_is_silent", |net| {
+    in_own_network(|net| {
         let (servers, node, (home, client)) = with_instances(net);
 
         let blocked = servers[server_in_use(&node, &client)].node.address();
@@ -423,7 +423,7 @@ fn a_result_goes_to_another_server_if_one_is_silent() {
 
 #[test]
 fn a_result_goes_to_another_server_if_one_cannot_reach_the_leader() {
-    in_own_network("unsynced::a_result_goes_to_another_server_if_one_cannot_reach_the_leader", |net| {
+    in_own_network(|net| {
         let servers = three_with(net, PATIENT);
         let node = net.node(4);
         let ((home, client), _) = client_of_follower(&node, &servers);
@@ -442,7 +442,7 @@ fn a_result_goes_to_another_server_if_one_cannot_reach_the_leader() {
 
 #[test]
 fn an_overtaken_result_ends_no_session() {
-    in_own_network("unsynced::an_overtaken_result_ends_no_session", |net| {
+    in_own_network(|net| {
         let servers = three_with(net, PATIENT);
         let node = net.node(4);
         let ((_home, client), used) = client_of_follower(&node, &servers);
@@ -474,7 +474,7 @@ fn an_overtaken_result_ends_no_session() {
 
 #[test]
 fn a_write_waits_for_a_frozen_follower_although_the_leader_changes() {
-    in_own_network("unsynced::a_write_waits_for_a_frozen_follower_although_the_leader_changes", |net| {
+    in_own_network(|net| {
         let servers = three_with(net, PATIENT);
         let node = net.node(4);
         let ((home, client), used) = client_of_follower(&node, &servers);
@@ -497,7 +497,7 @@ fn a_write_waits_for_a_frozen_follower_although_the_leader_changes() {
 
 #[test]
 fn a_wiped_server_that_leads_alone_gets_no_write() {
-    in_own_network("unsynced::a_wiped_server_that_leads_alone_gets_no_write", |net| {
+    in_own_network(|net| {
         let mut servers = three_with(net, PATIENT);
         let node = net.node(4);
         let (_home, client) = client_on(&node, &servers);
@@ -521,7 +521,7 @@ fn a_wiped_server_that_leads_alone_gets_no_write() {
 
 #[test]
 fn a_write_waits_for_a_frozen_follower_that_has_just_handed_over() {
-    in_own_network("unsynced::a_write_waits_for_a_frozen_follower_that_has_just_handed_over", |net| {
+    in_own_network(|net| {
         let servers = three_with(net, PATIENT);
         let node = net.node(4);
         let ((home, client), used) = client_of_follower(&node, &servers);
@@ -544,7 +544,7 @@ fn a_write_waits_for_a_frozen_follower_that_has_just_handed_over() {
 
 #[test]
 fn servers_that_start_without_a_network_fail_no_running_host() {
-    in_own_network("unsynced::servers_that_start_without_a_network_fail_no_running_host", |net| {
+    in_own_network(|net| {
         let servers = three_with(net, PATIENT);
         let node = net.node(4);
         let (_home, client) = client_on(&node, &servers);
@@ -572,7 +572,7 @@ fn servers_that_start_without_a_network_fail_no_running_host() {
 
 #[test]
 fn a_wiped_server_gets_no_write_while_a_second_one_is_down() {
-    in_own_network("unsynced::a_wiped_server_gets_no_write_while_a_second_one_is_down", |net| {
+    in_own_network(|net| {
         let mut servers = three_with(net, PATIENT);
         let node = net.node(4);
         let (_home, client) = client_on(&node, &servers);

@@ -85,7 +85,7 @@ fn status(agent: &Agent, name: &str) -> i64 {
 
 #[test]
 fn each_server_is_killed_in_turn_and_the_others_go_on() {
-    in_own_network("upkeep::each_server_is_killed_in_turn_and_the_others_go_on", |net| {
+    in_own_network(|net| {
         let mut servers = three(net);
         for at in 0..3 {
             let Server { node, home, process } = servers.remove(0);
@@ -104,7 +104,7 @@ fn each_server_is_killed_in_turn_and_the_others_go_on() {
 
 #[test]
 fn servers_are_installed_again_one_after_the_other() {
-    in_own_network("upkeep::servers_are_installed_again_one_after_the_other", |net| {
+    in_own_network(|net| {
         let mut servers = three(net);
         assert!(writes(&servers[0].process, "kept"));
         for _ in 0..3 {
@@ -127,7 +127,7 @@ fn servers_are_installed_again_one_after_the_other() {
 
 #[test]
 fn a_copy_of_a_running_server_has_no_vote_until_it_replaces_that_one() {
-    in_own_network("upkeep::a_copy_of_a_running_server_has_no_vote_until_it_replaces_that_one", |net| {
+    in_own_network(|net| {
         let mut servers = three(net);
         let Server { node, home: original_home, process } = servers.remove(2);
         process.crash();
@@ -150,7 +150,7 @@ fn a_copy_of_a_running_server_has_no_vote_until_it_replaces_that_one() {
 
 #[test]
 fn every_view_shows_the_new_addresses() {
-    in_own_network("upkeep::every_view_shows_the_new_addresses", |net| {
+    in_own_network(|net| {
         let servers = three(net);
         let mut homes = Vec::new();
         for Server { home, process, .. } in servers {

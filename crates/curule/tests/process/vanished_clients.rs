@@ -25,7 +25,7 @@ fn is_answered(stream: &mut TcpStream) -> bool {
 
 #[test]
 fn an_outage_leaves_no_connections_behind() {
-    in_own_network("vanished_clients::an_outage_leaves_no_connections_behind", |net| {
+    in_own_network(|net| {
         let node = net.node(1);
         // Otherwise the kernel tries for a quarter of an hour to deliver what was written.
         node.run("sysctl -qw net.ipv4.tcp_retries2=2");

@@ -14,7 +14,7 @@ use crate::peering::connect;
 
 #[test]
 fn intentions_apply_while_envoy_rejects_the_listener() {
-    with_envoy("access::intentions_apply_while_envoy_rejects_the_listener", |net| {
+    with_envoy(|net| {
         let host = Host::server(net);
         host.intend("web", "db", "allow");
         let mut db = host.service("db", json!({}));
@@ -48,7 +48,7 @@ fn intentions_apply_while_envoy_rejects_the_listener() {
 
 #[test]
 fn intentions_apply_after_a_redirect_to_a_peer_was_undone_at_once() {
-    with_envoy("access::intentions_apply_after_a_redirect_to_a_peer_was_undone_at_once", |net| {
+    with_envoy(|net| {
         let (near, far) = (cluster(net, 1), cluster(net, 2));
         connect((&near.agent, "near"), (&far.agent, "far"));
         export(&far, &["db"]);
@@ -86,7 +86,7 @@ fn three_servers(net: &Net) -> [Host; 3] {
 
 #[test]
 fn a_server_that_is_cut_off_does_not_undo_a_deny() {
-    with_envoy("access::a_server_that_is_cut_off_does_not_undo_a_deny", |net| {
+    with_envoy(|net| {
         let [behind, other, _third] = three_servers(net);
         let mut client = Host::client(net, 4);
         other.use_http();

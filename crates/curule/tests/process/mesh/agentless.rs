@@ -27,7 +27,7 @@ fn endpoints(envoy: &Envoy) -> u64 {
 
 #[test]
 fn a_server_configures_them_with_what_each_token_may_read() {
-    with_envoy("agentless::a_server_configures_them_with_what_each_token_may_read", |net| {
+    with_envoy(|net| {
         let host = Host::server(net);
         let upstream = |port| json!({"Upstreams": [host.upstream("api", port)]});
         let hides = |node: &str| format!(r#"node "{node}" {{ policy = "deny" }}"#);

@@ -40,7 +40,7 @@ fn path(how: &str, value: &str) -> Value {
 
 #[test]
 fn requests_follow_the_most_specific_rule() {
-    with_envoy("api_gateway::requests_follow_the_most_specific_rule", |net| {
+    with_envoy(|net| {
         let host = Host::server(net);
         host.use_http();
         let _proxies = [gateway(&host), host.service("api", json!({})), host.service("web", json!({}))];
@@ -96,7 +96,7 @@ fn requests_follow_the_most_specific_rule() {
 
 #[test]
 fn weights_and_splitters_divide_the_requests() {
-    with_envoy("api_gateway::weights_and_splitters_divide_the_requests", |net| {
+    with_envoy(|net| {
         let host = Host::server(net);
         host.use_http();
         let _proxies = (gateway(&host), ["a", "b", "c"].map(|name| host.service(name, json!({}))));
@@ -135,7 +135,7 @@ fn wait_for_tls(host: &Host, port: u16, name: &str, certificate: &rcgen::Certifi
 
 #[test]
 fn listeners_present_their_certificates() {
-    with_envoy("api_gateway::listeners_present_their_certificates", |net| {
+    with_envoy(|net| {
         let (host, (cluster, [from_server])) = (Host::server(net), secret_server(["sds.example"]));
         host.write(json!({"Kind": "proxy-defaults", "Name": "global", "Config": {"envoy_extra_static_clusters_json": cluster}}));
         host.write(json!({"Kind": "service-defaults", "Name": "api", "Protocol": "http"}));

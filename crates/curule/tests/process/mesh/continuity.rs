@@ -22,7 +22,7 @@ fn pair(net: &Net, prepare: fn(&Host)) -> ([Host; 2], [Envoy; 2]) {
 
 #[test]
 fn intentions_decide_about_connections() {
-    with_envoy("continuity::intentions_decide_about_connections", |net| {
+    with_envoy(|net| {
         let ([server, client], [api, _web]) = pair(net, |_| {});
         expect(client.at(9000), "GET /", "closed");
         assert_eq!(api.stat("connect_authz.rbac.denied"), 1);
@@ -37,7 +37,7 @@ fn intentions_decide_about_connections() {
 
 #[test]
 fn intentions_change_under_load() {
-    with_envoy("continuity::intentions_change_under_load", |net| {
+    with_envoy(|net| {
         let ([server, client], [_api, web]) = pair(net, Host::use_http);
         expect(client.at(9000), "GET /", "403");
         server.intend("web", "api", "allow");
@@ -62,7 +62,7 @@ fn intentions_change_under_load() {
 
 #[test]
 fn certificates_change_under_load() {
-    with_envoy("continuity::certificates_change_under_load", |net| {
+    with_envoy(|net| {
         fn configure(server: &Host, mut config: Value) {
             config["SkipValidate"] = json!(true);
             put(&server.agent, "/v1/connect/ca/configuration", &json!({"Provider": "consul", "Config": config}));
@@ -90,7 +90,7 @@ fn certificates_change_under_load() {
 
 #[test]
 fn instances_fail_and_agents_restart_under_load() {
-    with_envoy("continuity::instances_fail_and_agents_restart_under_load", |net| {
+    with_envoy(|net| {
         let (mut hosts, proxies) = pair(net, Host::use_http);
         hosts[0].intend("web", "api", "allow");
         let load = Load::start(hosts[1].at(9000));

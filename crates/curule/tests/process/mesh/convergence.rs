@@ -180,7 +180,7 @@ fn differences(running: &Envoy, fresh: &Envoy) -> Vec<String> {
 
 #[test]
 fn a_running_proxy_ends_up_like_a_fresh_one() {
-    with_envoy("convergence::a_running_proxy_ends_up_like_a_fresh_one", |net| {
+    with_envoy(|net| {
         let (host, seed) = (Host::server(net), std::env::var("PROCESS_SEED").map_or(1, |seed| seed.parse().unwrap()));
         let mut changes = Changes { host: &host, dice: SeededRng::new(seed), accepted: 0 };
         host.write(defaults("http"));
@@ -219,7 +219,7 @@ fn a_running_proxy_ends_up_like_a_fresh_one() {
 
 #[test]
 fn a_change_that_is_undone_does_not_hold_back_an_intention() {
-    with_envoy("convergence::a_change_that_is_undone_does_not_hold_back_an_intention", |net| {
+    with_envoy(|net| {
         let host = Host::server(net);
         host.write(defaults("http"));
         host.intend("api", "api", "allow");

@@ -46,7 +46,7 @@ fn wait_for_header(host: &Host, header: &str, is_present: bool) {
 
 #[test]
 fn an_http_authorizer_decides_about_requests() {
-    with_envoy("extensions::an_http_authorizer_decides_about_requests", |net| {
+    with_envoy(|net| {
         let host = Host::server(net);
         host.use_http();
         let _proxies = two_services(&host);
@@ -72,7 +72,7 @@ fn an_http_authorizer_decides_about_requests() {
 
 #[test]
 fn a_grpc_authorizer_learns_who_calls() {
-    with_envoy("extensions::a_grpc_authorizer_learns_who_calls", |net| {
+    with_envoy(|net| {
         let host = Host::server(net);
         let _proxies = two_services(&host);
         let _other = host.service("other", json!({"Upstreams": [host.upstream("api", 9001)]}));
@@ -97,7 +97,7 @@ fn a_grpc_authorizer_learns_who_calls() {
 
 #[test]
 fn the_filters_of_a_grpc_service_see_the_client_certificate() {
-    with_envoy("extensions::the_filters_of_a_grpc_service_see_the_client_certificate", |net| {
+    with_envoy(|net| {
         let host = Host::server(net);
         let _proxies = two_services(&host);
         host.write(json!({"Kind": "proxy-defaults", "Name": "global", "Config": {"protocol": "grpc"}}));
@@ -112,7 +112,7 @@ fn the_filters_of_a_grpc_service_see_the_client_certificate() {
 
 #[test]
 fn a_wasm_plugin_comes_from_a_file_or_a_service() {
-    with_envoy("extensions::a_wasm_plugin_comes_from_a_file_or_a_service", |net| {
+    with_envoy(|net| {
         let (host, plugin) = (Host::server(net), wat::parse_str(PLUGIN).unwrap());
         host.use_http();
         let _proxies = two_services(&host);
@@ -142,7 +142,7 @@ fn a_wasm_plugin_comes_from_a_file_or_a_service() {
 
 #[test]
 fn properties_are_overridden_and_requests_are_logged() {
-    with_envoy("extensions::properties_are_overridden_and_requests_are_logged", |net| {
+    with_envoy(|net| {
         let host = Host::server(net);
         host.use_http();
         let _proxies = two_services(&host);

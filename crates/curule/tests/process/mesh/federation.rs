@@ -20,7 +20,7 @@ fn reaches(host: &Host, datacenter: &str) -> bool {
 
 #[test]
 fn servers_and_services_use_only_the_gateways() {
-    with_envoy("federation::servers_and_services_use_only_the_gateways", |net| {
+    with_envoy(|net| {
         let authority = Authority::new();
         let home =
             |certificate: &str| Home::durable().config(ENABLED).config(&authority.config_with(certificate, STRICT));

@@ -10,7 +10,7 @@ use crate::netns::{Net, run};
 
 #[test]
 fn from_an_ingress_gateway_to_a_terminating_gateway() {
-    with_envoy("gateways::from_an_ingress_gateway_to_a_terminating_gateway", |net| {
+    with_envoy(|net| {
         let host = Host::server(net);
         // Both run before they have services.
         let _ingress =
@@ -72,7 +72,7 @@ pub(super) fn secret_server<const N: usize>(hosts: [&str; N]) -> (String, [rcgen
 
 #[test]
 fn an_ingress_gateway_gets_certificates_from_an_sds_server() {
-    with_envoy("gateways::an_ingress_gateway_gets_certificates_from_an_sds_server", |net| {
+    with_envoy(|net| {
         let (host, (cluster, [for_api, for_all])) = (Host::server(net), secret_server(["api.example", "www.example"]));
         host.use_http();
         host.intend("in", "*", "allow");
@@ -115,7 +115,7 @@ fn second_datacenter(net: &Net) -> Host {
 
 #[test]
 fn an_upstream_leaves_a_lost_datacenter_when_its_instances_are_gone_too() {
-    with_envoy("gateways::an_upstream_leaves_a_lost_datacenter_when_its_instances_are_gone_too", |net| {
+    with_envoy(|net| {
         let near = Host::server(net);
         near.intend("web", "api", "allow");
         near.write(json!({"Kind": "service-resolver", "Name": "api", "Failover": {"*": {"Datacenters": ["dc1"]}}}));
@@ -135,7 +135,7 @@ fn an_upstream_leaves_a_lost_datacenter_when_its_instances_are_gone_too() {
 
 #[test]
 fn between_datacenters() {
-    with_envoy("gateways::between_datacenters", |net| {
+    with_envoy(|net| {
         let near = Host::server(net);
         near.intend("web", "api", "allow");
         let far = second_datacenter(net);
@@ -159,7 +159,7 @@ fn between_datacenters() {
 
 #[test]
 fn the_gateway_of_another_datacenter_may_have_a_host_name() {
-    with_envoy("gateways::the_gateway_of_another_datacenter_may_have_a_host_name", |net| {
+    with_envoy(|net| {
         let near = Host::server(net);
         near.intend("web", "api", "allow");
         near.write(json!({"Kind": "proxy-defaults", "Name": "global", "MeshGateway": {"Mode": "remote"}}));

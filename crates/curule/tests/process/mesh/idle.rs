@@ -29,7 +29,7 @@ fn calls(server: &Agent) -> BTreeMap<String, String> {
 
 #[test]
 fn an_idle_agent_sends_only_periodic_calls() {
-    with_envoy("idle::an_idle_agent_sends_only_periodic_calls", |net| {
+    with_envoy(|net| {
         let server = Host::start(net.node(1), Home::durable().config(METRICS));
         let client = Host::client(net, 2);
         let get = |path: &str| client.agent.get(path).header("X-Consul-Token", ROOT).status(200);

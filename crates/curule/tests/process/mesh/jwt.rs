@@ -40,7 +40,7 @@ fn provide(host: &Host, name: &str, keys: Value) {
 
 #[test]
 fn a_request_needs_the_identity_and_the_token() {
-    with_envoy("jwt::a_request_needs_the_identity_and_the_token", |net| {
+    with_envoy(|net| {
         let (host, issuer, partner) = (Host::server(net), Issuer::new(), Issuer::new());
         host.use_http();
         host.intend("web", "api", "allow");
@@ -94,7 +94,7 @@ fn a_request_needs_the_identity_and_the_token() {
 
 #[test]
 fn a_key_server_must_have_a_trusted_certificate_for_its_name() {
-    with_envoy("jwt::a_key_server_must_have_a_trusted_certificate_for_its_name", |net| {
+    with_envoy(|net| {
         let (host, issuer) = (Host::server(net), Issuer::new());
         let [own, other] = ["localhost"; 2].map(|name| rcgen::generate_simple_self_signed([name.to_owned()]).unwrap());
         serve_with_tls(host.listen_locally(8443), &own, issuer.keys());
@@ -126,7 +126,7 @@ fn a_key_server_must_have_a_trusted_certificate_for_its_name() {
 
 #[test]
 fn a_provider_that_envoy_rejects_does_not_keep_a_withdrawn_key() {
-    with_envoy("jwt::a_provider_that_envoy_rejects_does_not_keep_a_withdrawn_key", |net| {
+    with_envoy(|net| {
         let (host, old, new) = (Host::server(net), Issuer::new(), Issuer::new());
         host.use_http();
         let inline = |issuer: &Issuer| json!({"Local": {"JWKS": BASE64_STANDARD.encode(issuer.keys())}});

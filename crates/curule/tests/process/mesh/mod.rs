@@ -42,13 +42,9 @@ fn envoy_binary() -> PathBuf {
     std::env::var_os("CURULE_ENVOY").map_or_else(installed, PathBuf::from)
 }
 
-/// Runs the test of this name in a network of its own. The end of that network ends the proxies.
-fn with_envoy(test: &str, body: impl FnOnce(&Net)) {
-    if envoy_binary().exists() {
-        in_own_network(&format!("mesh::{test}"), body)
-    } else {
-        skipped(Missing::Tool("Envoy"))
-    }
+/// Runs the calling test in a network of its own. The end of that network ends the proxies.
+fn with_envoy(body: impl FnOnce(&Net)) {
+    if envoy_binary().exists() { in_own_network(body) } else { skipped(Missing::Tool("Envoy")) }
 }
 
 /// Access control that denies by default, and with it the connections that no intention allows.

@@ -10,7 +10,7 @@ use crate::harness::{Home, wait_until};
 
 #[test]
 fn paths_and_checks_are_exposed() {
-    with_envoy("options::paths_and_checks_are_exposed", |net| {
+    with_envoy(|net| {
         let (host, admin) = (Host::server(net), App::start("admin").address.port());
         let path = json!({"Path": "/metrics", "LocalPathPort": admin, "ListenerPort": 9100});
         let _api = host.service("api", json!({"Expose": {"Checks": true, "Paths": [path]}}));
@@ -30,7 +30,7 @@ fn paths_and_checks_are_exposed() {
 
 #[test]
 fn a_custom_listener_enforces_intentions() {
-    with_envoy("options::a_custom_listener_enforces_intentions", |net| {
+    with_envoy(|net| {
         let host = Host::server(net);
         let filter = |name: &str| format!("type.googleapis.com/envoy.extensions.filters.{name}");
         let listener = json!({
@@ -76,7 +76,7 @@ fn with_grpc_tls(home: Home) -> Home {
 
 #[test]
 fn central_settings_reach_envoy() {
-    with_envoy("options::central_settings_reach_envoy", |net| {
+    with_envoy(|net| {
         let home = with_grpc_tls(Home::durable());
         let host = Host::start(net.node(1), home);
         let [log, ca] =
@@ -120,7 +120,7 @@ fn central_settings_reach_envoy() {
 
 #[test]
 fn tls_settings_for_one_direction_keep_the_mesh_working() {
-    with_envoy("options::tls_settings_for_one_direction_keep_the_mesh_working", |net| {
+    with_envoy(|net| {
         let host = Host::server(net);
         host.intend("web", "api", "allow");
         let api = host.service("api", json!({}));
@@ -139,7 +139,7 @@ fn tls_settings_for_one_direction_keep_the_mesh_working() {
 
 #[test]
 fn the_limit_for_headers_and_the_outlier_settings_reach_envoy() {
-    with_envoy("options::the_limit_for_headers_and_the_outlier_settings_reach_envoy", |net| {
+    with_envoy(|net| {
         let host = Host::server(net);
         host.use_http();
         host.intend("web", "api", "allow");

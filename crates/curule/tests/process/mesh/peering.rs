@@ -42,7 +42,7 @@ fn upstream(near: &Host, name: &str, port: u16) -> Value {
 
 #[test]
 fn exports_and_intentions_decide() {
-    with_envoy("peering::exports_and_intentions_decide", |net| {
+    with_envoy(|net| {
         let (near, far) = (cluster(net, 1), cluster(net, 2));
         far.write(json!({"Kind": "service-defaults", "Name": "api", "Protocol": "http"}));
         let _far = [gateway(&far), far.service("api", json!({})), far.service("db", json!({}))];
@@ -79,7 +79,7 @@ fn exports_and_intentions_decide() {
 
 #[test]
 fn only_gateways_connect_and_roots_rotate() {
-    with_envoy("peering::only_gateways_connect_and_roots_rotate", |net| {
+    with_envoy(|net| {
         let (near, far) = (cluster(net, 1), cluster(net, 2));
         let gateways = [&near, &far].map(|host| {
             host.write(json!({"Kind": "mesh", "Peering": {"PeerThroughMeshGateways": true}}));
@@ -116,7 +116,7 @@ fn only_gateways_connect_and_roots_rotate() {
 
 #[test]
 fn a_resolver_fails_over_to_a_service_behind_a_terminating_gateway() {
-    with_envoy("peering::a_resolver_fails_over_to_a_service_behind_a_terminating_gateway", |net| {
+    with_envoy(|net| {
         let (near, far) = (cluster(net, 1), cluster(net, 2));
         connect((&far.agent, "far"), (&near.agent, "near"));
         let app = App::start("api-far").address;
@@ -144,7 +144,7 @@ fn a_resolver_fails_over_to_a_service_behind_a_terminating_gateway() {
 
 #[test]
 fn failover_passes_a_peer_whose_service_has_failed() {
-    with_envoy("peering::failover_passes_a_peer_whose_service_has_failed", |net| {
+    with_envoy(|net| {
         let [near, first, second] = [1, 2, 3].map(|number| cluster(net, number));
         let script = r#"function envoy_on_request(request)
           request:headers():replace("x-caller", request:streamInfo():dynamicMetadata():get("consul")["service"])

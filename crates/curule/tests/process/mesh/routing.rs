@@ -8,7 +8,7 @@ use crate::harness::wait_until;
 
 #[test]
 fn a_discovery_chain_changes_under_load() {
-    with_envoy("routing::a_discovery_chain_changes_under_load", |net| {
+    with_envoy(|net| {
         let host = Host::server(net);
         host.use_http();
         host.intend("web", "*", "allow");
@@ -59,7 +59,7 @@ fn a_discovery_chain_changes_under_load() {
 
 #[test]
 fn each_split_has_the_timeout_of_its_resolver() {
-    with_envoy("routing::each_split_has_the_timeout_of_its_resolver", |net| {
+    with_envoy(|net| {
         let host = Host::server(net);
         host.use_http();
         host.intend("web", "*", "allow");
@@ -92,7 +92,7 @@ fn each_split_has_the_timeout_of_its_resolver() {
 
 #[test]
 fn a_prepared_query_is_an_upstream() {
-    with_envoy("routing::a_prepared_query_is_an_upstream", |net| {
+    with_envoy(|net| {
         let host = Host::server(net);
         host.intend("web", "api", "allow");
         let _instances = ["api-1", "api-2"].map(|id| host.service(id, json!({})));
@@ -109,7 +109,7 @@ fn a_prepared_query_is_an_upstream() {
 
 #[test]
 fn an_endpoint_with_the_wrong_identity_gets_no_traffic() {
-    with_envoy("routing::an_endpoint_with_the_wrong_identity_gets_no_traffic", |net| {
+    with_envoy(|net| {
         let host = Host::server(net);
         host.intend("*", "*", "allow");
         let _other = host.service("other", json!({}));
@@ -129,7 +129,7 @@ fn an_endpoint_with_the_wrong_identity_gets_no_traffic() {
 
 #[test]
 fn one_of_two_instances_is_ejected() {
-    with_envoy("routing::one_of_two_instances_is_ejected", |net| {
+    with_envoy(|net| {
         let host = Host::server(net);
         host.use_http();
         host.intend("web", "api", "allow");

@@ -17,12 +17,12 @@ const OUTSIDE: Ipv4Addr = Ipv4Addr::new(10, 8, 0, 254);
 /// No host has this address.
 const NOWHERE: Ipv4Addr = Ipv4Addr::new(10, 7, 0, 99);
 
-fn with_firewall(test: &str, body: impl FnOnce(&Net)) {
+fn with_firewall(body: impl FnOnce(&Net)) {
     let trial = "--net iptables -t nat -A OUTPUT -p tcp -m owner --uid-owner 1 -j REDIRECT --to-port 1";
     if geteuid().is_root()
         && Command::new("unshare").args(trial.split(' ')).output().is_ok_and(|output| output.status.success())
     {
-        with_envoy(&format!("transparent::{test}"), body)
+        with_envoy(body)
     } else {
         skipped(Missing::Other("no NAT; run `sudo apt-get install iptables`, and run the tests as root"))
     }
@@ -83,7 +83,7 @@ fn web_and_api(net: &Net) -> (Host, Pod, Pod) {
 
 #[test]
 fn services_are_reached_by_virtual_ip_directly_or_without_tls() {
-    with_firewall("services_are_reached_by_virtual_ip_directly_or_without_tls", |net| {
+    with_firewall(|net| {
         let (server, web, api) = web_and_api(net);
         let ip = web.virtual_ip_of("api");
         web.reaches(ip, 80, "GET /", "200 api");
@@ -108,7 +108,7 @@ fn services_are_reached_by_virtual_ip_directly_or_without_tls() {
 
 #[test]
 fn destinations_are_reached_through_a_terminating_gateway() {
-    with_firewall("destinations_are_reached_through_a_terminating_gateway", |net| {
+    with_firewall(|net| {
         let (server, web, _api) = web_and_api(net);
         let gateway = server.envoy(&[
             "-gateway=terminating",
@@ -158,7 +158,7 @@ fn destinations_are_reached_through_a_terminating_gateway() {
 
 #[test]
 fn a_failed_redirection_changes_no_rule() {
-    with_firewall("a_failed_redirection_changes_no_rule", |net| {
+    with_firewall(|net| {
         let host = Host::server(net);
         let rules = || host.node.run("iptables -t nat -S");
         let empty = rules();
@@ -200,7 +200,7 @@ fn a_failed_redirection_changes_no_rule() {
 
 #[test]
 fn a_peers_service_has_a_virtual_ip() {
-    with_firewall("a_peers_service_has_a_virtual_ip", |net| {
+    with_firewall(|net| {
         let (near, far) = (cluster(net, 1), cluster(net, 2));
         crate::peering::connect((&near.agent, "near"), (&far.agent, "far"));
         let _far = [gateway(&far), far.service("api", json!({}))];

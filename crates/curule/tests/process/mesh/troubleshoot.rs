@@ -11,7 +11,7 @@ use crate::netns::{in_own_network, run};
 
 #[test]
 fn a_proxy_is_checked_up_to_its_endpoints() {
-    with_envoy("troubleshoot::a_proxy_is_checked_up_to_its_endpoints", |net| {
+    with_envoy(|net| {
         let host = Host::server(net);
         host.use_http();
         host.intend("web", "api", "allow");
@@ -36,7 +36,7 @@ fn a_proxy_is_checked_up_to_its_endpoints() {
 
 #[test]
 fn ports_are_reported_and_errors_name_their_cause() {
-    in_own_network("mesh::troubleshoot::ports_are_reported_and_errors_name_their_cause", |_| {
+    in_own_network(|_| {
         let (program, _app) = (env!("CARGO_BIN_EXE_curule"), App::on_port("other", 80));
         let expected = "TCP: Port 80 on 10.8.0.254 is open.\n\
                         TCP: Port 81 on 10.8.0.254 is closed, unreachable, or the connection timed out.\n";

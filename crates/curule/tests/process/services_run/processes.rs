@@ -97,7 +97,7 @@ fn a_repeated_signal_does_not_skip_the_drain() {
 
 #[test]
 fn the_first_process_of_a_container_reaps_orphans() {
-    in_own_network("services_run::processes::the_first_process_of_a_container_reaps_orphans", |_| {
+    in_own_network(|_| {
         let home = Home::dev();
         let agent = home.start();
         // A zombie still takes signals.
