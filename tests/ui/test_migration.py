@@ -10,7 +10,7 @@ from agent import ROOT, Agent
 from browser import ACLS, Tests
 from playwright.sync_api import expect
 
-RECORDING = Path(__file__).parents[2] / "crates/curule/tests/process/migration/recording.tar.gz"
+RECORDING = Path(__file__).parents[2] / "crates/curule/tests/process/consul/migration/recording.tar.gz"
 
 
 class Migration(Tests):

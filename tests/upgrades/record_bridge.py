@@ -1,7 +1,7 @@
 """Records a live migration from one Consul server: follow, take-over, roll-back and take-over again, with random writes.
 
 The result has the bytes of all Raft connections, Curule's data directory, and the last snapshot of the Consul server.
-`crates/curule/tests/process/migration` replays it. Run this in a network namespace of its own: `unshare -rn`.
+`crates/curule/tests/process/consul/migration` replays it. Run this in a network namespace of its own: `unshare -rn`.
 """
 
 import argparse

@@ -7,9 +7,9 @@ use std::convert::identity;
 use conformance::{Agent, Value};
 use state::Level;
 
-use crate::cluster_acl::{ACL, ROOT};
+use crate::clusters::cluster_acl::{ACL, ROOT};
+use crate::clusters::tls::{Authority, STRICT};
 use crate::harness::{Home, Process, WAIT_TIMEOUT, wait_until, wait_within};
-use crate::tls::{Authority, STRICT};
 
 /// The default timeouts. Only news travels faster.
 pub(crate) const CALM: &str = r#"

@@ -8,9 +8,9 @@ use serde_json::json;
 use super::app::{Client, expect, wait_for};
 use super::peering::{cluster, export};
 use super::{Host, ROOT, with_envoy};
+use crate::faults::peering::connect;
 use crate::harness::{Home, wait_until, wait_within};
 use crate::netns::{Net, separate};
-use crate::peering::connect;
 
 #[test]
 fn intentions_apply_while_envoy_rejects_the_listener() {

@@ -4,8 +4,8 @@ use serde_json::json;
 
 use super::app::wait_for;
 use super::{Envoy, Host, ROOT, put, with_envoy};
+use crate::clusters::tls::{Authority, STRICT};
 use crate::harness::{Home, wait_until};
-use crate::tls::{Authority, STRICT};
 
 const ENABLED: &str =
     r#"primary_datacenter = "dc1" connect { enabled = true enable_mesh_gateway_wan_federation = true }"#;

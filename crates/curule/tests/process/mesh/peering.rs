@@ -4,9 +4,9 @@ use serde_json::{Value, json};
 
 use super::app::{App, Client, Load, expect, wait_for};
 use super::{Envoy, Host, ROOT, put, with_envoy};
+use crate::faults::peering::{await_state, connect};
 use crate::harness::{Home, wait_until};
 use crate::netns::Net;
-use crate::peering::{await_state, connect};
 
 pub(super) fn cluster(net: &Net, number: u8) -> Host {
     Host::start(

@@ -202,7 +202,7 @@ fn a_failed_redirection_changes_no_rule() {
 fn a_peers_service_has_a_virtual_ip() {
     with_firewall(|net| {
         let (near, far) = (cluster(net, 1), cluster(net, 2));
-        crate::peering::connect((&near.agent, "near"), (&far.agent, "far"));
+        crate::faults::peering::connect((&near.agent, "near"), (&far.agent, "far"));
         let _far = [gateway(&far), far.service("api", json!({}))];
         export(&far, &["api"]);
         allow(&far, "web", "api");

@@ -1,0 +1,30 @@
+//! Several agents on ordinary days, and one partition.
+
+mod addresses;
+mod anti_entropy;
+mod audit;
+mod auto_join;
+mod ca;
+mod cluster;
+pub(crate) mod cluster_acl;
+mod cluster_net;
+pub(crate) mod datacenters;
+mod dataplane;
+mod deregistering;
+mod dns_limits;
+mod dns_recursion;
+mod exec;
+mod explained;
+mod feature_gates;
+mod intentions;
+mod key_history;
+mod key_list_policy;
+mod key_ttl;
+mod pipelining;
+mod plain_reads;
+mod reaction;
+mod read_replicas;
+mod shared_responses;
+pub(crate) mod streams;
+mod tag_override;
+pub(crate) mod tls;

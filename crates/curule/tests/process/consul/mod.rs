@@ -1,0 +1,7 @@
+//! Real Consul, and what it has written or sent.
+
+mod consul_versions;
+mod export;
+mod import;
+mod migration;
+mod takeover;

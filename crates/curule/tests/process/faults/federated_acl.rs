@@ -1,0 +1,190 @@
+//! ACL replication from the primary datacenter to secondaries.
+
+use conformance::{Agent, Value, json};
+
+use crate::clusters::datacenters::{federate, server};
+use crate::fixture::RECOVERY;
+use crate::harness::{Home, Process, wait_until};
+
+pub(crate) const ROOT: &str = "9b4c5f0e-6d0a-4d3a-8f0e-2f6f1f2c7a11";
+
+/// A datacenter with its own ACLs.
+pub(crate) fn independent(datacenter: &str, node: &str) -> (Home, Process) {
+    let config = format!(
+        "acl {{ enabled = true default_policy = \"deny\" tokens {{ initial_management = {ROOT:?} agent = {ROOT:?} \
+         agent_recovery = {RECOVERY:?} }} }}"
+    );
+    let (home, process) = server(datacenter, node, &config, None);
+    wait_until("the first token is there", || may(&process, ROOT, "/v1/acl/policies"));
+    (home, process)
+}
+
+/// A secondary datacenter of dc1, with this in its `acl` section.
+pub(crate) fn follower(datacenter: &str, node: &str, acl: &str) -> (Home, Process) {
+    follower_with(ROOT, datacenter, node, acl)
+}
+
+/// The same with another replication token.
+pub(crate) fn follower_with(replication: &str, datacenter: &str, node: &str, acl: &str) -> (Home, Process) {
+    let config = format!(
+        "primary_datacenter = \"dc1\" acl {{ enabled = true default_policy = \"deny\" token_ttl = \"1s\" {acl} \
+         tokens {{ replication = {replication:?} agent = {ROOT:?} agent_recovery = {RECOVERY:?} }} }}"
+    );
+    server(datacenter, node, &config, None)
+}
+
+pub(crate) fn may(agent: &Agent, token: &str, path: &str) -> bool {
+    agent.get(path).header("X-Consul-Token", token).send().code == 200
+}
+
+fn put(agent: &Agent, token: &str, path: &str, body: &Value) -> (u16, Value) {
+    let answer = agent.put(path, body.to_string()).header("X-Consul-Token", token).send();
+    let value = serde_json::from_slice(&answer.body).unwrap_or_else(|_| Value::String(answer.text()));
+    (answer.code, value)
+}
+
+pub(crate) fn replication(agent: &Agent) -> Value {
+    agent.get("/v1/acl/replication").header("X-Consul-Token", ROOT).json()
+}
+
+fn policy(name: &str) -> Value {
+    json!({ "Name": name, "Rules": format!("key_prefix \"{name}/\" {{ policy = \"write\" }}") })
+}
+
+fn token(policy: &str, local: bool) -> Value {
+    json!({ "Policies": [{ "Name": policy }], "Local": local })
+}
+
+#[test]
+fn tokens_are_copied_and_changed_where_they_belong() {
+    let (_home1, first) = independent("dc1", "a1");
+    assert_eq!(put(&first, ROOT, "/v1/acl/policy", &policy("early")).0, 200);
+    let (_home2, second) = follower("dc2", "b1", "enable_token_replication = true");
+    federate(&second, &first);
+    wait_until("it has copied everything", || replication(&second)["InSync"] == true);
+    assert_eq!(replication(&second)["ReplicationType"], "tokens");
+    assert_eq!(replication(&first)["Enabled"], false);
+
+    // Writes to the secondary are forwarded to the primary.
+    assert_eq!(put(&second, ROOT, "/v1/acl/policy", &policy("app")).0, 200);
+    let (code, made) = put(&second, ROOT, "/v1/acl/token", &token("app", false));
+    assert_eq!(code, 200, "{made}");
+    let secret = made["SecretID"].as_str().expect("it has one");
+    for agent in [&first, &second] {
+        wait_until("the token is good", || put(agent, secret, "/v1/kv/app/x", &json!(1)).0 == 200);
+    }
+    assert_eq!(put(&first, secret, "/v1/kv/app/x?dc=dc2", &json!(2)).0, 200);
+
+    // A local token is known to its own datacenter only.
+    wait_until("the policy is here", || put(&second, ROOT, "/v1/acl/token", &token("app", true)).0 == 200);
+    let (_, local) = put(&second, ROOT, "/v1/acl/token", &token("app", true));
+    let local = local["SecretID"].as_str().expect("it has one");
+    assert_eq!(put(&second, local, "/v1/kv/app/y", &json!(1)).0, 200);
+    assert_eq!(put(&first, local, "/v1/kv/app/y", &json!(1)).0, 403);
+    assert_eq!(put(&second, local, "/v1/kv/app/y?dc=dc1", &json!(1)).0, 403);
+    assert_eq!(replication(&second)["InSync"], true);
+
+    let accessor = made["AccessorID"].as_str().expect("it has one");
+    second.delete(format!("/v1/acl/token/{accessor}")).header("X-Consul-Token", ROOT).status(200);
+    for agent in [&first, &second] {
+        wait_until("it is gone everywhere", || put(agent, secret, "/v1/kv/app/x", &json!(1)).0 == 403);
+    }
+
+    // While the primary is down, replicated data stays valid but cannot be changed.
+    first.crash();
+    assert_eq!(put(&second, local, "/v1/kv/app/z", &json!(1)).0, 200);
+    assert!(may(&second, ROOT, "/v1/kv/app/z"));
+    assert_eq!(put(&second, ROOT, "/v1/acl/policy", &policy("late")).0, 500);
+    wait_until("it says what is wrong", || {
+        let status = replication(&second);
+        status["InSync"] == false && status["LastErrorMessage"].as_str().is_some_and(|text| !text.is_empty())
+    });
+}
+
+#[test]
+fn tokens_that_are_not_copied_are_looked_up() {
+    let (_home1, first) = independent("dc1", "a1");
+    assert_eq!(put(&first, ROOT, "/v1/acl/policy", &policy("app")).0, 200);
+    let (_, made) = put(&first, ROOT, "/v1/acl/token", &token("app", false));
+    let secret = made["SecretID"].as_str().expect("it has one");
+    let (_home2, second) = follower("dc2", "b1", "");
+    federate(&second, &first);
+    wait_until("policies are copied", || replication(&second)["InSync"] == true);
+    assert_eq!(replication(&second)["ReplicationType"], "policies");
+    wait_until("the token is good", || put(&second, secret, "/v1/kv/app/x", &json!(1)).0 == 200);
+    assert_eq!(put(&second, secret, "/v1/kv/other", &json!(1)).0, 403);
+    let (code, refused) = put(&second, ROOT, "/v1/acl/token", &token("app", true));
+    assert!(code == 500 && refused.to_string().contains("Local tokens are disabled"), "{refused}");
+    first.crash();
+    // Cached tokens keep working (`extend-cache`); others are denied.
+    assert_eq!(put(&second, secret, "/v1/kv/app/x", &json!(1)).0, 200);
+    assert_eq!(put(&second, "11111111-2222-3333-4444-555555555555", "/v1/kv/app/x", &json!(1)).0, 403);
+}
+
+#[test]
+fn existing_tokens_are_not_replaced_without_opt_in() {
+    let (_home1, first) = independent("dc1", "a1");
+    let (home2, second) = independent("dc2", "b1");
+    assert_eq!(put(&second, ROOT, "/v1/acl/policy", &policy("own")).0, 200);
+    let (_, made) = put(&second, ROOT, "/v1/acl/token", &token("own", false));
+    let secret = made["SecretID"].as_str().expect("it has one").to_owned();
+    second.crash();
+    let following = format!(
+        "primary_datacenter = \"dc1\" acl {{ enable_token_replication = true tokens {{ replication = {ROOT:?} }} }}"
+    );
+    let home2 = home2.config(&following);
+    let second = home2.start_alone();
+    federate(&second, &first);
+    let mut said = String::new();
+    wait_until("it says what would be lost", || {
+        said = replication(&second)["LastErrorMessage"].as_str().unwrap_or_default().to_owned();
+        said.contains("would delete")
+    });
+    assert!(said.contains("1 policies (own)") && said.contains("acl.replace_on_join"), "{said}");
+    assert_eq!(put(&second, &secret, "/v1/kv/own/x", &json!(1)).0, 200);
+    second.crash();
+    let home2 = home2.config("acl { replace_on_join = true }");
+    let second = home2.start_alone();
+    federate(&second, &first);
+    wait_until("it follows", || replication(&second)["InSync"] == true);
+    assert_eq!(put(&second, &secret, "/v1/kv/own/x", &json!(1)).0, 403);
+}
+
+#[test]
+fn an_insufficient_replication_token_is_reported() {
+    let (_home1, first) = independent("dc1", "a1");
+    let rules = r#"acl = "read" operator = "write" service_prefix "" { policy = "read" intentions = "read" }"#;
+    assert_eq!(put(&first, ROOT, "/v1/acl/policy", &json!({ "Name": "reader", "Rules": rules })).0, 200);
+    let (_, made) = put(&first, ROOT, "/v1/acl/token", &token("reader", false));
+    let reader = made["SecretID"].as_str().expect("it has one");
+    let (_home2, second) = follower_with(reader, "dc2", "b1", "enable_token_replication = true");
+    federate(&second, &first);
+    let table = |name: &str| {
+        let status = replication(&second);
+        let mut tables = status["Tables"].as_array().into_iter().flatten();
+        tables.find(|table| table["Name"] == name).cloned().unwrap_or_default()
+    };
+    wait_until("it says what the token lacks", || {
+        table("acl-tokens")["LastError"].as_str().is_some_and(|error| error.contains("needs acl = \"write\""))
+    });
+    // Readable objects are replicated, and no token gets the redaction placeholder as its secret.
+    wait_until("policies are copied", || table("acl-policies")["InSync"] == true);
+    assert_eq!(table("acl-tokens")["InSync"], false);
+}
+
+#[test]
+fn a_restored_secondary_follows_at_once_and_drops_revoked_tokens() {
+    let (_home1, first) = independent("dc1", "a1");
+    assert_eq!(put(&first, ROOT, "/v1/acl/policy", &policy("app")).0, 200);
+    let (_, made) = put(&first, ROOT, "/v1/acl/token", &token("app", false));
+    // Like the archive of a Consul secondary, it has the primary's objects and no record of following.
+    let archive = first.get("/v1/snapshot").header("X-Consul-Token", ROOT).status(200).body;
+    let accessor = made["AccessorID"].as_str().expect("it has one");
+    first.delete(format!("/v1/acl/token/{accessor}")).header("X-Consul-Token", ROOT).status(200);
+    let (_home2, second) = follower("dc2", "b1", "enable_token_replication = true");
+    federate(&second, &first);
+    wait_until("it follows", || replication(&second)["InSync"] == true);
+    second.put("/v1/snapshot", archive).header("X-Consul-Token", ROOT).status(200);
+    let secret = made["SecretID"].as_str().expect("it has one");
+    wait_until("the token is revoked", || put(&second, secret, "/v1/kv/app/x", &json!(1)).0 == 403);
+}
