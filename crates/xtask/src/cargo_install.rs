@@ -5,19 +5,17 @@ use std::process::Command;
 use anyhow::{Context as _, Result, ensure};
 
 use crate::install::debian_packages;
+use crate::queue::{Job, Load};
 use crate::step::{at_low_priority, cargo, output};
 use crate::tally::Tally;
 
-const NAME: &str = "cargo install --git";
-
-/// Installs git. Returns false if the test is skipped.
-pub(crate) fn prepare(tally: &mut Tally) -> bool {
-    let installed = debian_packages(&["git:git"], "the test needs a repository");
-    installed.inspect_err(|error| tally.skip(NAME, &format!("{error:#}"))).is_ok()
+pub(crate) fn job() -> Job {
+    let git = debian_packages(&["git:git"], "the test needs a repository");
+    Job::new("cargo install --git", check).costing(Load::Background, 600).needing(&git)
 }
 
 /// Commits the working tree to a temporary repository, installs from its URL, and runs the result.
-pub(crate) fn check(tally: &mut Tally) -> Result<()> {
+fn check(tally: &mut Tally) -> Result<()> {
     let dir = tempfile::tempdir().context("no temporary directory")?;
     let repository = dir.path().join("curule.git");
     output(Command::new("git").args(["init", "--bare"]).arg(&repository))?;
@@ -30,6 +28,6 @@ pub(crate) fn check(tally: &mut Tally) -> Result<()> {
     output(&mut at_low_priority(&install))?;
     let version = output(Command::new(dir.path().join("bin/curule")).arg("version"))?;
     ensure!(version.contains("Protocol 2"), "the installed program printed {version:?}");
-    tally.pass(NAME);
+    tally.pass();
     Ok(())
 }

@@ -5,7 +5,8 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result};
 
-use crate::step::{cargo, run, succeeds};
+use crate::queue::Job;
+use crate::step::{cargo, output, run, succeeds};
 use crate::tally::Tally;
 
 const VERSION: &str = "0.19.0";
@@ -14,16 +15,25 @@ const DIR: &str = "target/cargo-deny";
 /// A firewall may drop the connection to the advisory database instead of refusing it.
 const FETCH_SECONDS_MAX: &str = "60";
 
-pub(crate) fn check(tally: &mut Tally) -> Result<()> {
+const ADVISORIES: &str = "advisories for dependencies";
+
+pub(crate) fn jobs() -> Result<Vec<Job>> {
     let program = program()?;
-    run(Command::new(&program).args(["--locked", "check", "licenses", "bans", "sources"]))?;
-    tally.pass("licences, bans and sources of dependencies");
-    let name = "advisories for dependencies";
-    if succeeds(Command::new("timeout").arg(FETCH_SECONDS_MAX).arg(&program).args(["fetch", "db"])) {
-        run(Command::new(&program).args(["--locked", "check", "--disable-fetch", "advisories"]))?;
-        tally.pass(name);
+    let mut rules = Command::new(&program);
+    rules.args(["--locked", "check", "licenses", "bans", "sources"]);
+
+    Ok(vec![
+        Job::commands("licences, bans and sources of dependencies", [rules]),
+        Job::new(ADVISORIES, move |tally| check_advisories(&program, tally)),
+    ])
+}
+
+fn check_advisories(program: &Path, tally: &mut Tally) -> Result<()> {
+    if succeeds(Command::new("timeout").arg(FETCH_SECONDS_MAX).arg(program).args(["fetch", "db"])) {
+        output(Command::new(program).args(["--locked", "check", "--disable-fetch", "advisories"]))?;
+        tally.pass();
     } else {
-        tally.skip(name, "`cargo deny fetch db` cannot fetch the RustSec database");
+        tally.skip(ADVISORIES, "`cargo deny fetch db` cannot fetch the RustSec database");
     }
     Ok(())
 }

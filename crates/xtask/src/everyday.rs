@@ -6,14 +6,12 @@ use std::ffi::OsString;
 use std::path::{PathBuf, absolute};
 use std::process::Command;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 
-use crate::moving::in_own_network;
-use crate::step::{Steps, cargo, run, succeeds};
-use crate::tally::Tally;
-use crate::{install, python};
-
-pub(crate) const STEPS: usize = 2;
+use crate::moving::ORACLE;
+use crate::queue::{Job, Load};
+use crate::step::{cargo, run};
+use crate::{install, namespaces, python};
 
 const SCRIPT: [&str; 2] = ["-B", "tests/everyday/everyday.py"];
 const PYTHON_PACKAGES: [&str; 6] = [
@@ -31,19 +29,24 @@ const FROM_DEBIAN: [(&str, &str); 3] = [("nginx", "nginx"), ("haproxy", "haproxy
 const FROM_CONDA_FORGE: [(&str, &str, &str); 2] =
     [("traefik", "traefik=3.7", "target/traefik"), ("prometheus", "prometheus=2.34", "target/prometheus-2.34")];
 
-pub(crate) fn check(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
-    steps.announce("the comparison of ordinary days rejects worse counts");
-    let unit_tests = ["-B", "-m", "unittest", "discover", "-s", "tests/everyday/unit", "-t", "tests/everyday"];
-    tally.run(Command::new("python3").args(unit_tests))?;
+pub(crate) fn beside_recording() -> Result<Vec<Job>> {
+    let unit_tests = python::unit_tests("everyday: the comparison rejects worse counts", "tests/everyday");
+    Ok(vec![unit_tests, job("everyday: no count is worse than Consul's recorded one", OsString::new())])
+}
 
-    let name = "an ordinary day is never worse than with Consul";
-    steps.announce(name);
+pub(crate) fn beside_consul() -> Result<Vec<Job>> {
+    let name = "everyday: no count is worse than that of Consul 1.16.3";
+    Ok(vec![ORACLE.path().map_or_else(|reason| Job::skipped(name, &reason), |consul| job(name, consul))])
+}
+
+/// An empty path stands for the recording.
+fn job(name: &str, consul: OsString) -> Job {
     match suite() {
-        Ok(mut suite) => tally.run(&mut suite),
-        Err(error) => {
-            tally.skip(name, &format!("{error:#}"));
-            Ok(())
+        Ok(mut suite) => {
+            suite.env(ORACLE.variable, consul);
+            Job::tests(name, suite).costing(Load::Exclusive, 240)
         }
+        Err(reason) => Job::skipped(name, &reason),
     }
 }
 
@@ -69,10 +72,7 @@ fn environment() -> Result<PathBuf> {
 fn suite() -> Result<Command> {
     let probe = "mount -t tmpfs run /run && ip netns add host && ip link add name switch type bridge \
                  && ip link add name port type veth peer name eth0 netns host";
-    ensure!(
-        succeeds(in_own_network().args(["sh", "-c", probe])),
-        "it needs root or user namespaces, `ip`, and a kernel with bridges and veth"
-    );
+    namespaces::probe(probe, "it needs root or user namespaces, `ip`, and a kernel with bridges and veth")?;
 
     let mut suite = Command::new(environment()?);
     let (programs, libraries) = install_programs();

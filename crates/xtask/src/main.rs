@@ -1,20 +1,24 @@
 //! Developer commands: `cargo xtask <command>`.
 //!
-//! `test` is for every change, and installs nothing outside of the checkout. `.ci/run` calls `tools`, `test` and `ci`.
+//! `check` is for every edit. `test` installs nothing outside of the checkout. `.ci/run` calls `tools`, `test` and `ci`.
 
 mod cargo_install;
+mod changes;
 mod cross;
 mod deny;
 mod everyday;
 mod fuzz;
 mod install;
+mod lint;
 mod manual;
 mod moving;
+mod namespaces;
+mod nightly;
 mod package;
 mod platforms;
-mod proof;
 mod properties;
 mod python;
+mod queue;
 mod release;
 mod results;
 mod rust_tests;
@@ -22,6 +26,7 @@ mod sim;
 mod step;
 mod storm;
 mod tally;
+mod tiers;
 mod twin;
 mod ui;
 mod upgrade;
@@ -35,9 +40,11 @@ use crate::step::{Steps, cargo};
 
 const USAGE: &str = "Usage: cargo xtask <command>
 
-  test                      the Rust tests that this machine can run, and discovery with python-consul and grpcio
-  tools                     installs the programs that more of those tests need; as root, also Debian packages
-  ci                        all other checks: lint, python, twin, everyday, storm, moving, ui, manual, the installation from git
+  check [commit]            lints and quick tests of the crates that have changed (since that commit), and their users
+  test [name]               unit tests, simulations, conformance, real agents, python-consul and grpcio
+  ci [name]                 faults, the mesh, recorded logs, lint, python, twin, everyday, storm, moving, ui, manual
+  nightly [name]            new seeds, fuzzing, Consul 1.16.3, upgrades, the installation from git; a skip fails
+  tools                     installs the programs that some Rust tests need; as root, also Debian packages
   lint                      format, Clippy, types and lints of Python, the workflows, and the dependencies
   fix                       formats, and applies what clippy can fix by itself
   package [binary]          builds a tarball, a Debian package and a container image into target/packages
@@ -65,25 +72,28 @@ const USAGE: &str = "Usage: cargo xtask <command>
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
+    let filter = words.get(1).copied().unwrap_or_default();
+
     let done = enter_root().and_then(|()| match words[..] {
-        ["test"] => proof::test(),
+        ["check"] => tiers::check(None),
+        ["check", commit] => tiers::check(Some(commit)),
+        ["test"] | ["test", _] => tiers::test(filter),
+        ["ci"] | ["ci", _] => tiers::ci(filter),
+        ["nightly"] | ["nightly", _] => tiers::nightly(filter),
         ["tools"] => {
-            proof::tools();
+            tiers::tools();
             Ok(())
         }
-        ["ci"] => proof::ci(),
-        ["lint"] => proof::lint_only(),
-        ["twin"] => proof::twin_only(),
-        ["deny"] => proof::deny_only(),
-        ["python"] => proof::python_only(),
-        ["ui"] => proof::ui_only(),
+        ["lint"] => tiers::only(&lint::all),
+        ["deny"] => tiers::only(&deny::jobs),
+        ["twin"] => tiers::only_with_agent(&[&twin::alone, &twin::beside_consul]),
+        ["python"] => tiers::only_with_agent(&[&python::main_job, &python::others]),
+        ["ui"] => tiers::only_with_agent(&[&ui::jobs]),
         ["ui", "measure"] => measure_ui(),
         ["results"] => results::write(),
         ["screenshots"] => screenshots(),
-        ["manual"] => proof::manual_only(""),
-        ["manual", page] => proof::manual_only(page),
-        ["moving"] => proof::moving_only(""),
-        ["moving", test] => proof::moving_only(test),
+        ["manual"] | ["manual", _] => tiers::only_with_agent(&[&|| manual::jobs(filter)]),
+        ["moving"] | ["moving", _] => tiers::only_with_agent(&[&|| moving::from_both(filter)]),
         ["package"] => package::package(None),
         ["package", "--for", system] => package::for_other(cross::Target::named(system)?, None),
         ["package", "--for", system, binary] => package::for_other(cross::Target::named(system)?, Some(binary)),

@@ -5,21 +5,21 @@
 //! [`Place`]. `<!-- test needs a b -->` names the Debian packages that a page needs.
 
 use std::fs::{self, File};
-use std::path::{Path, PathBuf, absolute};
+use std::path::{Path, absolute};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, ensure};
 
 use crate::install::{debian_packages, unpack};
+use crate::namespaces::NAMESPACES;
 use crate::package;
-use crate::step::{Steps, output, run};
-use crate::tally::Tally;
+use crate::queue::{Job, Load};
+use crate::step::{output, run, shell};
 
 const PAGE_SECONDS_MAX: &str = "600";
 const PROGRAMS: &str = "target/debug";
 const PACKAGES: &str = "target/debug/packages";
 const DEBIAN_ROOT: &str = "target/debian-root";
-pub(crate) const NAMESPACES: [&str; 6] = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
 
 /// Where a page runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,34 +38,42 @@ struct Page {
     script: String,
 }
 
-/// Runs the pages whose file name contains `filter`. Pages that this machine cannot run are listed as skipped.
-pub(crate) fn check(filter: &str, steps: &mut Steps, tally: &mut Tally) -> Result<()> {
-    steps.announce("the commands of the manual, and the packages");
-    lint(tally)?;
+/// The pages whose file name contains `filter`. Pages that this machine cannot run are listed as skipped.
+pub(crate) fn jobs(filter: &str) -> Result<Vec<Job>> {
     // The page about gRPC uses it.
     crate::python::grpc_environment()?;
-    let pages = output(Command::new("find").args(["README.md", "docs", "-name", "*.md"]))?;
-    let mut paths: Vec<PathBuf> = pages.lines().map(PathBuf::from).collect();
-    paths.retain(|path| path.to_string_lossy().contains(filter));
-    paths.sort();
-    let mut has_packages = false;
+    let found = output(Command::new("find").args(["README.md", "docs", "-name", "*.md"]))?;
+    let mut paths: Vec<&str> = found.lines().filter(|path| path.contains(filter)).collect();
+    paths.sort_unstable();
+
+    let mut jobs = vec![lint()];
+    let mut in_debian = Vec::new();
     for path in paths {
-        let (name, page) = (path.display().to_string(), Page::parse(&fs::read_to_string(&path)?));
+        let page = Page::parse(&fs::read_to_string(path)?);
         if page.script.is_empty() {
             continue;
         }
-        if let Err(error) = page.prepare() {
-            tally.skip(&name, &format!("{error:#}"));
-            continue;
+
+        match page.prepare() {
+            Err(reason) => jobs.push(Job::skipped(path, &reason)),
+            Ok(()) if page.place == Place::FreshDebian => in_debian.push(page.job(path)),
+            Ok(()) => jobs.push(page.job(path)),
         }
-        if page.place == Place::FreshDebian && !has_packages {
-            build_packages()?;
-            has_packages = true;
-        }
-        page.run(Path::new(PROGRAMS)).with_context(|| format!("the commands of {name} failed"))?;
-        tally.pass(&name);
     }
-    Ok(())
+
+    if !in_debian.is_empty() {
+        jobs.push(with_packages(in_debian));
+    }
+    Ok(jobs)
+}
+
+/// These pages run one after the other, because their systems would share one control group.
+fn with_packages(pages: Vec<Job>) -> Job {
+    let job = Job::new("the packages in a fresh Debian", |tally| {
+        build_packages()?;
+        pages.into_iter().try_for_each(|page| (page.work)(tally).context(page.name))
+    });
+    job.costing(Load::Medium, 240)
 }
 
 /// Runs one page with the `curule` in this directory. It is never skipped.
@@ -76,12 +84,10 @@ pub(crate) fn run_page(path: &Path, programs: &Path) -> Result<()> {
 }
 
 /// Lints the shell scripts of the packages and of these tests.
-fn lint(tally: &mut Tally) -> Result<()> {
-    if let Err(error) = debian_packages(&["shellcheck:shellcheck"], "it lints the shell scripts") {
-        tally.skip("lints of shell scripts", &format!("{error:#}"));
-        return Ok(());
-    }
-    run(Command::new("sh").args(["-c", "shellcheck packaging/debian/p* packaging/image/* tests/manual/*.sh"]))
+fn lint() -> Job {
+    let lint = shell("shellcheck packaging/debian/p* packaging/image/* tests/manual/*.sh");
+    let installed = debian_packages(&["shellcheck:shellcheck"], "it lints the shell scripts");
+    Job::commands("lints of shell scripts", [lint]).needing(&installed)
 }
 
 impl Page {
@@ -102,6 +108,11 @@ impl Page {
             }
         }
         page
+    }
+
+    fn job(self, name: &str) -> Job {
+        let (load, seconds) = if self.place == Place::Host { (Load::Medium, 100) } else { (Load::Light, 15) };
+        Job::new(name, move |tally| self.run(Path::new(PROGRAMS)).map(|()| tally.pass())).costing(load, seconds)
     }
 
     /// Installs what the page needs. An error says why this machine cannot run it.

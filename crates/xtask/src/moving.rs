@@ -1,47 +1,39 @@
 //! Moves clusters of real Consul to Curule and back (`tests/moving`), in their own network namespace.
 
-use std::path::absolute;
-use std::process::Command;
+use std::ffi::OsString;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 
-use crate::manual::NAMESPACES;
-use crate::python;
-use crate::step::{Steps, succeeds};
-use crate::tally::Tally;
+use crate::queue::{Job, Load};
+use crate::{namespaces, python};
 
-/// The variables that hold the path of a Consul binary, and its version.
-const CONSULS: [(&str, &str); 2] = [("CONSUL_ORACLE", "1.16.3"), ("CONSUL_1_7", "1.7.3")];
-
-pub(crate) const STEPS: usize = CONSULS.len();
-
-/// Runs the tests whose name contains `filter`. A version that is not available is listed as skipped.
-pub(crate) fn check(filter: &str, steps: &mut Steps, tally: &mut Tally) -> Result<()> {
-    for (variable, version) in CONSULS {
-        let name = format!("moving from Consul {version} and back");
-        steps.announce(&name);
-        let Some(consul) = std::env::var_os(variable).filter(|path| !path.is_empty()) else {
-            tally.skip(&name, &format!("{variable} is not set"));
-            continue;
-        };
-        if !succeeds(in_own_network().arg("true")) {
-            tally.skip(&name, "network namespaces are not available");
-            continue;
-        }
-        let [(client, packages), _] = python::CLIENTS;
-        let mut tests = in_own_network();
-        tests.arg(python::environment(client, packages, "consul, requests")?);
-        tests.args(["-B", "-m", "unittest", "discover", "-v", "-s", "tests/moving", "-k", filter]);
-        tests.env("CONSUL_BINARY", consul).env("CURULE_BINARY", absolute("target/debug/curule")?);
-        tally.run(tests.env("no_proxy", "*").env_remove("CONSUL_HTTP_ADDR").env_remove("CONSUL_HTTP_TOKEN"))?;
-    }
-    Ok(())
+/// A version of Consul, and the variable that holds the path of its binary.
+#[derive(Clone, Copy)]
+pub(crate) struct Consul {
+    version: &'static str,
+    pub variable: &'static str,
 }
 
-/// A command that runs its arguments as root of new namespaces for the network, processes and mounts.
-pub(crate) fn in_own_network() -> Command {
-    let [unshare, flags @ ..] = NAMESPACES;
-    let mut command = Command::new(unshare);
-    command.args(flags).args(["--map-root-user", "sh", "-c", r#"ip link set lo up && exec "$@""#, "sh"]);
-    command
+pub(crate) const ORACLE: Consul = Consul { version: "1.16.3", variable: "CONSUL_ORACLE" };
+pub(crate) const OLD_CONSUL: Consul = Consul { version: "1.7.3", variable: "CONSUL_1_7" };
+
+impl Consul {
+    pub(crate) fn path(self) -> Result<OsString> {
+        let path = std::env::var_os(self.variable).filter(|path| !path.is_empty());
+        path.with_context(|| format!("{} is not set", self.variable))
+    }
+}
+
+pub(crate) fn from_both(filter: &str) -> Result<Vec<Job>> {
+    Ok(from(ORACLE, filter)?.into_iter().chain(from(OLD_CONSUL, filter)?).collect())
+}
+
+/// The tests whose name contains `filter`.
+pub(crate) fn from(consul: Consul, filter: &str) -> Result<Vec<Job>> {
+    let path = consul.path();
+    let mut tests = python::isolated_tests(&python::python_consul()?, "tests/moving")?;
+    tests.args(["-v", "-k", filter]).envs(path.iter().map(|path| ("CONSUL_BINARY", path)));
+
+    let job = Job::tests(&format!("moving from Consul {} and back", consul.version), tests);
+    Ok(vec![job.costing(Load::Medium, 240).needing(&namespaces::available()).needing(&path)])
 }

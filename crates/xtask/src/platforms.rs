@@ -8,7 +8,7 @@ use anyhow::{Result, bail, ensure};
 
 use crate::cross::{ARM_ROOT, Target};
 use crate::install::debian_packages;
-use crate::moving::in_own_network;
+use crate::namespaces::in_own_network;
 use crate::python;
 use crate::step::{Steps, cargo, output, run, succeeds};
 

@@ -8,20 +8,17 @@ use std::path::{Path, PathBuf, absolute};
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
-use conformance::start;
+use conformance::{Agent, start};
 
-use crate::moving::in_own_network;
-use crate::step::{Steps, run, succeeds};
-use crate::tally::Tally;
+use crate::namespaces::{self, NEEDS_ROOT, in_own_network, probe};
+use crate::queue::{Job, Load};
+use crate::step::{agent_binary, run, succeeds};
 
 /// The clients: the environment's name and what is installed there.
 pub(crate) const CLIENTS: [(&str, &[&str]); 2] =
     [("python-consul", &["python-consul==1.1.0", "requests"]), ("py-consul", &["py-consul==1.8.0", "requests"])];
 
-/// A client has a step for its environment, and one for each of three agents.
-pub(crate) const MAIN_JOB_STEPS: usize = 4;
-pub(crate) const OTHER_STEPS: usize = MAIN_JOB_STEPS + 2;
-
+const UNITTEST: [&str; 5] = ["-B", "-m", "unittest", "discover", "-s"];
 const GRPC_LIBRARIES: &str = "tests/python/proxyless/libraries";
 
 /// The management token of the agent with access control.
@@ -32,66 +29,73 @@ pub(crate) fn python_consul() -> Result<PathBuf> {
     environment(name, packages, "consul, requests")
 }
 
-/// The flows and the example programs with python-consul. Without Python or PyPI they are skipped.
-pub(crate) fn main_job(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
+/// The flows and the example programs with python-consul, and gRPC's xDS client. Without Python or PyPI they are skipped.
+pub(crate) fn main_job() -> Result<Vec<Job>> {
     let [(name, _), _] = CLIENTS;
-    steps.announce(&format!("the Python environment of {name}"));
-    match python_consul() {
-        Ok(python) => with_each_agent(steps, tally, name, &python),
-        Err(error) => {
-            tally.skip(&format!("the main job with {name}"), &format!("{error:#}"));
-            Ok(())
-        }
-    }
+    let mut jobs = match python_consul() {
+        Ok(python) => with_each_agent(name, &python),
+        Err(reason) => vec![Job::skipped(&format!("the main job with {name}"), &reason)],
+    };
+
+    jobs.push(grpc()?);
+    Ok(jobs)
 }
 
 pub(crate) fn grpc_environment() -> Result<PathBuf> {
     environment("grpc", &["grpcio==1.86.1"], "grpc")
 }
 
-/// gRPC's xDS client. The tests start their own agents.
-pub(crate) fn grpc(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
+/// The tests in a suite's folder `unit`. They need no package and no agent.
+pub(crate) fn unit_tests(name: &str, suite: &str) -> Job {
+    let mut tests = Command::new("python3");
+    tests.args(UNITTEST).args([&format!("{suite}/unit"), "-t", suite]);
+    Job::tests(name, tests)
+}
+
+/// The tests in a folder, in their own network.
+pub(crate) fn isolated_tests(python: &Path, folder: &str) -> Result<Command> {
+    let mut isolated = in_own_network();
+    isolated.arg(python);
+    with_own_agents(isolated, folder)
+}
+
+fn with_own_agents(mut python: Command, folder: &str) -> Result<Command> {
+    python.args(UNITTEST).arg(folder).env("CURULE_BINARY", agent_binary()?);
+    python.env("no_proxy", "*").env_remove("CONSUL_HTTP_ADDR").env_remove("CONSUL_HTTP_TOKEN");
+    Ok(python)
+}
+
+fn grpc() -> Result<Job> {
     let name = "discovery with grpcio";
-    steps.announce(name);
     let mut tests = match grpc_environment() {
-        Ok(python) => Command::new(python),
-        Err(error) => {
-            tally.skip(name, &format!("{error:#}"));
-            return Ok(());
-        }
+        Ok(python) => with_own_agents(Command::new(python), "tests/python/proxyless")?,
+        Err(reason) => return Ok(Job::skipped(name, &reason)),
     };
-    tests.args(["-B", "-m", "unittest", "discover", "-s", "tests/python/proxyless"]);
-    tests
-        .env("CURULE_BINARY", absolute("target/debug/curule")?)
-        .env("GRPC_VERBOSITY", "NONE")
-        .env_remove("GRPC_XDS_BOOTSTRAP");
-    tally.run(tests.env("no_proxy", "*").env_remove("CONSUL_HTTP_ADDR").env_remove("CONSUL_HTTP_TOKEN"))
+
+    tests.env("GRPC_VERBOSITY", "NONE").env_remove("GRPC_XDS_BOOTSTRAP");
+    Ok(Job::tests(name, tests).costing(Load::Light, 30))
 }
 
 /// The xDS clients of Python, Node and Go, also while servers are lost.
-fn grpc_libraries(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
-    let name = "the gRPC libraries of three languages";
-    steps.announce(name);
-    if !succeeds(in_own_network().arg("true")) {
-        tally.skip(name, "it needs root, or user namespaces");
-        return Ok(());
-    }
+fn grpc_libraries() -> Result<Job> {
+    let mut tests = isolated_tests(&grpc_environment()?, GRPC_LIBRARIES)?;
+    tests.env("GRPC_VERBOSITY", "NONE");
 
-    let mut tests = in_own_network();
-    tests.arg(grpc_environment()?).args(["-B", "-m", "unittest", "discover", "-s", GRPC_LIBRARIES]);
-    tests.env("CURULE_BINARY", absolute("target/debug/curule")?).env("GRPC_VERBOSITY", "NONE");
-    for (variable, installed) in [("NODE_PATH", grpc_for_node()), ("GO_CALLER", grpc_for_go())] {
-        match installed {
-            Ok(path) => {
-                tests.env(variable, path);
-            }
-            Err(error) => {
-                tests.env_remove(variable);
-                tally.skip("one of the gRPC libraries", &format!("{error:#}"));
+    let job = Job::new("the gRPC libraries of three languages", move |tally| {
+        for (variable, installed) in [("NODE_PATH", grpc_for_node()), ("GO_CALLER", grpc_for_go())] {
+            match installed {
+                Ok(path) => {
+                    tests.env(variable, path);
+                }
+                Err(error) => {
+                    tests.env_remove(variable);
+                    tally.skip("one of the gRPC libraries", &format!("{error:#}"));
+                }
             }
         }
-    }
-    tally.run(tests.env("no_proxy", "*").env_remove("CONSUL_HTTP_ADDR").env_remove("CONSUL_HTTP_TOKEN"))
+        tally.run(&mut tests)
+    });
+    Ok(job.costing(Load::Medium, 200).needing(&namespaces::available()))
 }
 
 fn grpc_for_node() -> Result<PathBuf> {
@@ -111,58 +115,47 @@ fn grpc_for_go() -> Result<PathBuf> {
 }
 
 /// The main job with py-consul and on a bad disk, and the gRPC libraries.
-pub(crate) fn others(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
+pub(crate) fn others() -> Result<Vec<Job>> {
     let [_, (name, packages)] = CLIENTS;
-    steps.announce(&format!("the Python environment of {name}"));
-    with_each_agent(steps, tally, name, &environment(name, packages, "consul, requests")?)?;
-    on_bad_disk(steps, tally)?;
-    grpc_libraries(steps, tally)
+    let mut jobs = with_each_agent(name, &environment(name, packages, "consul, requests")?);
+
+    jobs.extend([on_bad_disk()?, grpc_libraries()?]);
+    Ok(jobs)
 }
 
-fn with_each_agent(steps: &mut Steps, tally: &mut Tally, name: &str, python: &Path) -> Result<()> {
-    run_flows(steps, tally, name, python, &["-dev"], "tests/python")?;
-    let data = tempfile::tempdir().context("no temporary directory")?;
-    let data_dir = format!("-data-dir={}", data.path().display());
-    let durable = ["-server", "-bootstrap-expect=1", "-bind=127.0.0.1", &data_dir];
-    run_flows(steps, tally, name, python, &durable, "tests/python")?;
+fn with_each_agent(client: &str, python: &Path) -> Vec<Job> {
     let acls =
         format!("-hcl=acl {{ enabled = true default_policy = \"deny\" tokens {{ initial_management = \"{ROOT}\" }} }}");
-    run_flows(steps, tally, name, python, &["-dev", &acls], "tests/python/acl")
+
+    vec![
+        flows(&format!("{client} with -dev"), python, "tests/python", |_| start(&["-dev"])),
+        flows(&format!("{client} with ACLs"), python, "tests/python/acl", move |_| start(&["-dev", &acls])),
+        flows(&format!("{client} with a data directory"), python, "tests/python", |dir| {
+            start(&["-server", "-bootstrap-expect=1", "-bind=127.0.0.1", &format!("-data-dir={}", dir.display())])
+        }),
+    ]
 }
 
-/// This test starts its own agents. It mounts a small disk, and slows it down with `strace`.
-fn on_bad_disk(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
-    let name = "discovery on a slow and full disk";
-    steps.announce(name);
-    if !succeeds(in_own_network().args(["mount", "-t", "tmpfs", "disk", "tests/python"])) {
-        tally.skip(name, "it needs root, or user namespaces");
-        return Ok(());
-    }
-    if !succeeds(in_own_network().args(["strace", "-f", "--seccomp-bpf", "-e", "trace=fsync", "true"])) {
-        tally.skip(name, "`strace` is missing, or may not trace");
-        return Ok(());
-    }
-    let [(client, packages), _] = CLIENTS;
-    let mut tests = in_own_network();
-    tests.arg(environment(client, packages, "consul, requests")?);
-    tests.args(["-B", "-m", "unittest", "discover", "-s", "tests/python/bad_disk"]);
-    tests.env("CURULE_BINARY", absolute("target/debug/curule")?);
-    tally.run(tests.env("no_proxy", "*").env_remove("CONSUL_HTTP_ADDR").env_remove("CONSUL_HTTP_TOKEN"))
-}
-
-fn run_flows(
-    steps: &mut Steps,
-    tally: &mut Tally,
-    name: &str,
-    python: &Path,
-    flags: &[&str],
-    tests_in: &str,
-) -> Result<()> {
-    steps.announce(&format!("{name} against `curule agent {}`", flags.join(" ")));
-    let agent = start(flags);
+/// `start_agent` gets an empty directory.
+fn flows(name: &str, python: &Path, folder: &str, start_agent: impl FnOnce(&Path) -> Agent + Send + 'static) -> Job {
     let mut tests = Command::new(python);
-    tests.args(["-m", "unittest", "discover", "-s", tests_in]);
-    tally.run(tests.env("CONSUL_HTTP_ADDR", agent.http.to_string()).env("CURULE_ROOT", ROOT))
+    tests.args(UNITTEST).arg(folder).env("CURULE_ROOT", ROOT);
+
+    let job = Job::new(name, move |tally| {
+        let dir = tempfile::tempdir().context("no temporary directory")?;
+        let agent = start_agent(dir.path());
+        tally.run(tests.env("CONSUL_HTTP_ADDR", agent.http.to_string()))
+    });
+    job.costing(Load::Light, 30)
+}
+
+/// This test mounts a small disk, and slows it down with `strace`.
+fn on_bad_disk() -> Result<Job> {
+    let tests = isolated_tests(&python_consul()?, "tests/python/bad_disk")?;
+    let needs = probe("mount -t tmpfs disk tests/python", NEEDS_ROOT)
+        .and_then(|()| probe("strace -f --seccomp-bpf -e trace=fsync true", "`strace` is missing, or may not trace"));
+
+    Ok(Job::tests("discovery on a slow and full disk", tests).costing(Load::Medium, 60).needing(&needs))
 }
 
 /// Installs Envoy. Without it, the tests of the mesh are listed as skipped.
@@ -171,18 +164,24 @@ pub(crate) fn envoy() -> Result<()> {
 }
 
 /// Checks the Python programs, except those for the web UI.
-pub(crate) fn lint() -> Result<()> {
+pub(crate) fn lint() -> Result<Job> {
     let python = environment("lint", &["mypy==1.18.2", "ruff==0.14.0"], "mypy, ruff")?;
-    let module = |arguments: &str| run(Command::new(&python).arg("-m").args(arguments.split(' ')));
-    module("mypy --strict --ignore-missing-imports crates/xds/api tests/upgrades tests/elections")?;
-    module("mypy --strict --exclude tests/twin/(unit|planted) tests/twin")?;
-    module("mypy --strict --exclude tests/storm/unit tests/storm")?;
-    module("mypy --strict --ignore-missing-imports tests/everyday")?;
-    module(
+    let module = |arguments: &str| {
+        let mut command = Command::new(&python);
+        command.arg("-m").args(arguments.split(' '));
+        command
+    };
+
+    let lints = [
+        "mypy --strict --ignore-missing-imports crates/xds/api tests/upgrades tests/elections",
+        "mypy --strict --exclude tests/twin/(unit|planted) tests/twin",
+        "mypy --strict --exclude tests/storm/unit tests/storm",
+        "mypy --strict --ignore-missing-imports tests/everyday",
         "ruff check --no-cache tests/twin tests/storm tests/python/bad_disk tests/python/proxyless tests/platforms",
-    )?;
-    module("ruff check --no-cache tests/everyday")?;
-    module("ruff format --no-cache --check tests/twin tests/storm tests/everyday tests/platforms")
+        "ruff check --no-cache tests/everyday",
+        "ruff format --no-cache --check tests/twin tests/storm tests/everyday tests/platforms",
+    ];
+    Ok(Job::commands("types and lints of the Python programs", lints.map(module)).costing(Load::Medium, 30))
 }
 
 /// The interpreter of an environment that holds these packages; `modules` are what they provide.

@@ -73,7 +73,7 @@ fn check_names(version: &str, tags: &str, notes: &str) -> Result<()> {
 }
 
 /// The last tag before this version. Without one, the last commit that had another version.
-fn previous_release() -> Result<String> {
+pub(crate) fn previous_release() -> Result<String> {
     let first = git(&["log", "-1", "--format=%H", &format!("-G^version = \"{VERSION}\""), "--", "Cargo.toml"])?;
     let before = git(&["rev-parse", "--verify", &format!("{first}^")]).context("a release needs the whole history")?;
 

@@ -1,94 +1,92 @@
-//! Builds the Rust tests, and runs their programs side by side. `cargo test` would run one after the other.
-//!
-//! Tests with agents mostly wait. So the programs that only compute run beside them, in the time that they leave.
+//! Builds the Rust tests, and makes a job of each program. `cargo test` would run one after the other.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::sync::Mutex;
-use std::thread;
-use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 
-use crate::step::{Steps, at_low_priority, cargo};
-use crate::tally::Tally;
+use crate::queue::{self, Job, Load};
+use crate::step::{at_low_priority, cargo, output};
 
-pub(crate) const STEPS: usize = 4;
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Tier {
+    Test,
+    Ci,
+    Nightly,
+}
 
-/// The program whose tests start agents. It runs after the others that open ports, which could take those of its agents.
+/// The first matching start of `crate/program/test` gives a test its tier. All other tests are in [`Tier::Test`].
+const LATER_TIERS: [(&str, Tier); 6] = [
+    ("curule/process/consul::consul_versions::v1_16::", Tier::Nightly),
+    ("curule/process/consul::", Tier::Ci),
+    ("curule/process/faults::", Tier::Ci),
+    ("curule/process/mesh::", Tier::Ci),
+    ("disk/recorded_logs/", Tier::Ci),
+    ("bench/", Tier::Ci),
+];
+
+/// Its tests start agents. Other programs that open ports could take those of its agents.
 const PROCESS_TESTS: &str = "curule/process";
 const PROCESS_TESTS_PER_CORE: usize = 4;
-/// These programs take long, but have no timeouts, so they can run at a low priority. The longest start first.
-const COMPUTING: [&str; 5] = ["sim/cluster", "disk/recorded_logs", "sim/", "fuzzing/", "state/"];
-/// This program has one long test, and opens no fixed port.
-const LONG_TEST: &str = "bench/bench";
+/// The process tests that `check` runs.
+const QUICK_PROCESS_TESTS: &str = "curule/process/single::";
 
-struct Program {
+/// The load and the seconds of the long programs, by the start of their names.
+const COSTS: [(&str, Load, u32); 7] = [
+    (PROCESS_TESTS, Load::Exclusive, 600),
+    ("bench/bench", Load::Medium, 300),
+    ("sim/cluster", Load::Background, 400),
+    ("disk/recorded_logs", Load::Background, 200),
+    ("sim/", Load::Background, 60),
+    ("fuzzing/", Load::Background, 40),
+    ("state/", Load::Background, 30),
+];
+
+/// With only some packages, Cargo would choose other features, and compile the dependencies again.
+const BUILD: &str = "test --workspace --no-run --message-format=json-render-diagnostics";
+
+pub(crate) struct Program {
+    crate_name: String,
     /// Its crate and its target.
     name: String,
     path: PathBuf,
     crate_dir: PathBuf,
 }
 
-pub(crate) fn check(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
-    steps.announce("building the tests");
-    let mut programs = build()?;
-    programs.sort_by_key(Program::computing_rank);
-
-    let process =
-        programs.extract_if(.., |it| it.name == PROCESS_TESTS).next().context("no process tests were built")?;
-    let long = programs.extract_if(.., |it| it.name == LONG_TEST || it.computing_rank().is_some()).collect();
-    let cores = thread::available_parallelism().map_or(1, usize::from);
-
-    let mut of_long = Tally::default();
-    let failed = thread::scope(|scope| {
-        let background = scope.spawn(|| run_side_by_side(long, cores + 1, &mut of_long));
-
-        steps.announce("unit tests and conformance");
-        let mut failed = run_side_by_side(programs, cores + 1, tally);
-
-        steps.announce("tests with real agents");
-        let result = tally.run(process.command().arg(format!("--test-threads={}", PROCESS_TESTS_PER_CORE * cores)));
-        failed.extend(result.err().map(|_| process.name));
-
-        steps.announce("waiting for the simulations and the recorded logs");
-        failed.extend(background.join().expect("no thread panics"));
-        failed
-    });
-
-    tally.add(of_long);
-    tally.report_slowest();
-    ensure!(failed.is_empty(), "tests have failed in {}", failed.join(", "));
-    Ok(())
+pub(crate) fn build() -> Result<Vec<Program>> {
+    built_by(&mut cargo(BUILD))
 }
 
-fn build() -> Result<Vec<Program>> {
-    let mut build = cargo("test --workspace --no-run --quiet --message-format=json-render-diagnostics");
+pub(crate) fn build_incrementally() -> Result<Vec<Program>> {
+    built_by(cargo(BUILD).env("CARGO_INCREMENTAL", "1"))
+}
+
+pub(crate) fn of_tier(programs: &[Program], tier: Tier) -> Result<Vec<Job>> {
+    programs.iter().filter_map(|program| program.job(|test| tier_of(test) == tier).transpose()).collect()
+}
+
+/// The quick tests of these crates.
+pub(crate) fn of_crates(programs: &[Program], crates: &BTreeSet<String>) -> Result<Vec<Job>> {
+    let is_quick = |test: &str| {
+        test.starts_with(QUICK_PROCESS_TESTS) || !test.starts_with(PROCESS_TESTS) && tier_of(test) == Tier::Test
+    };
+
+    let chosen = programs.iter().filter(|program| crates.contains(&program.crate_name));
+    chosen.filter_map(|program| program.job(is_quick).transpose()).collect()
+}
+
+fn tier_of(test: &str) -> Tier {
+    LATER_TIERS.iter().find(|(start, _)| test.starts_with(start)).map_or(Tier::Test, |(_, tier)| *tier)
+}
+
+fn built_by(build: &mut Command) -> Result<Vec<Program>> {
     let built = build.stderr(Stdio::inherit()).output().context("cargo could not be started")?;
     ensure!(built.status.success(), "the tests cannot be built");
+
     let messages = serde_json::Deserializer::from_slice(&built.stdout).into_iter::<Value>();
     Ok(messages.collect::<Result<Vec<_>, _>>()?.iter().filter_map(Program::of).collect())
-}
-
-/// Returns the names of the programs that have failed. Only their output is shown.
-fn run_side_by_side(programs: Vec<Program>, at_once: usize, tally: &mut Tally) -> Vec<String> {
-    let (waiting, tally) = (Mutex::new(programs.into_iter()), Mutex::new(tally));
-    let next = || waiting.lock().expect("no thread panics").next();
-    let work = || {
-        let has_failed = |program: &Program| {
-            let (started, mut own) = (Instant::now(), Tally::default());
-            let result = own.run_quietly(&mut program.command());
-            println!("{}: {} in {:.0?}", program.name, own.counts(), started.elapsed());
-            tally.lock().expect("no thread panics").add(own);
-            result.inspect_err(|error| eprintln!("{error:#}")).is_err()
-        };
-        std::iter::from_fn(next).filter(has_failed).map(|program| program.name).collect::<Vec<_>>()
-    };
-    thread::scope(|scope| {
-        let workers: Vec<_> = (0..at_once).map(|_| scope.spawn(work)).collect();
-        workers.into_iter().flat_map(|worker| worker.join().expect("no thread panics")).collect()
-    })
 }
 
 impl Program {
@@ -96,18 +94,37 @@ impl Program {
     fn of(message: &Value) -> Option<Program> {
         let path = message["executable"].as_str().filter(|_| message["profile"]["test"] == true)?;
         let crate_dir = PathBuf::from(message["manifest_path"].as_str()?).parent()?.to_owned();
-        let name = format!("{}/{}", crate_dir.file_name()?.display(), message["target"]["name"].as_str()?);
-        Some(Program { name, path: path.into(), crate_dir })
+        let crate_name = crate_dir.file_name()?.display().to_string();
+
+        let name = format!("{crate_name}/{}", message["target"]["name"].as_str()?);
+        Some(Program { crate_name, name, path: path.into(), crate_dir })
     }
 
-    fn computing_rank(&self) -> Option<usize> {
-        COMPUTING.iter().position(|start| self.name.starts_with(start))
+    /// `None` if none of its tests is wanted.
+    fn job(&self, is_wanted: impl Fn(&str) -> bool) -> Result<Option<Job>> {
+        let list = output(Command::new(&self.path).args(["--list", "--format=terse"]))?;
+        let all = list.lines().map(|line| line.strip_suffix(": test").with_context(|| format!("no test: {line}")));
+        let mut tests = all.collect::<Result<Vec<_>>>()?;
+        tests.retain(|test| is_wanted(&format!("{}/{test}", self.name)));
+        if tests.is_empty() {
+            return Ok(None);
+        }
+
+        let cost = COSTS.into_iter().find(|(start, ..)| self.name.starts_with(start));
+        let (_, load, seconds) = cost.unwrap_or(("", Load::Medium, 10));
+
+        let mut command = self.command(load);
+        command.arg("--exact").args(tests);
+        Ok(Some(Job::tests(&self.name, command).costing(load, seconds)))
     }
 
-    fn command(&self) -> Command {
+    fn command(&self, load: Load) -> Command {
         let mut command = Command::new(&self.path);
-        if self.computing_rank().is_some() {
+        if load == Load::Background {
             command = at_low_priority(&command);
+        }
+        if self.name == PROCESS_TESTS {
+            command.arg(format!("--test-threads={}", PROCESS_TESTS_PER_CORE * queue::cores()));
         }
 
         // The runner has no stable option that prints the time of each test.
@@ -118,15 +135,17 @@ impl Program {
 
 #[cfg(test)]
 mod tests {
-    use super::{Program, Tally, run_side_by_side};
+    use std::path::Path;
+
+    use super::{LATER_TIERS, tier_of};
 
     #[test]
-    fn every_program_runs_and_failures_are_named() {
-        let program = |name: &str, path: &str| Program { name: name.into(), path: path.into(), crate_dir: ".".into() };
-        let programs =
-            vec![program("a", "false"), program("b", "true"), program("c", "/missing"), program("d", "true")];
-        let mut failed = run_side_by_side(programs, 2, &mut Tally::default());
-        failed.sort();
-        assert_eq!(failed, ["a", "c"]);
+    fn each_rule_applies_to_a_folder_that_exists() {
+        for (start, tier) in LATER_TIERS {
+            let folder = start.replace("::", "/").trim_end_matches('/').replacen('/', "/tests/", 1);
+
+            assert!(Path::new("..").join(&folder).is_dir(), "there is no folder crates/{folder}");
+            assert_eq!(tier_of(&format!("{start}a_test")), tier, "an earlier rule hides {start}");
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! Runs steps in sequence, printing each with the elapsed time.
 
 use std::ffi::OsStr;
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -68,6 +69,18 @@ pub(crate) fn cargo(arguments: &str) -> Command {
     command
 }
 
+/// A line for `sh`.
+pub(crate) fn shell(script: &str) -> Command {
+    let mut command = Command::new("sh");
+    command.args(["-c", script]);
+    command
+}
+
+/// The debug build of Curule.
+pub(crate) fn agent_binary() -> Result<PathBuf> {
+    Ok(std::path::absolute("target/debug/curule")?)
+}
+
 /// The same program and arguments, with only the CPU time that others leave.
 pub(crate) fn at_low_priority(command: &Command) -> Command {
     let mut nice = Command::new("nice");
@@ -82,7 +95,7 @@ pub(crate) fn line(command: &Command) -> String {
     words.join(" ")
 }
 
-fn clock(elapsed: Duration) -> String {
+pub(crate) fn clock(elapsed: Duration) -> String {
     let seconds = elapsed.as_secs();
     format!("{}:{:02}", seconds / 60, seconds % 60)
 }

@@ -16,11 +16,12 @@ use crate::step::line;
 const SKIPPED: &str = "SKIPPED ";
 /// The prefix of the Rust test runner's summary line.
 const SUMMARY: &str = "test result: ";
-const SLOWEST_SHOWN: usize = 20;
+const SLOWEST_SHOWN: usize = 10;
 
 /// Tests counted so far.
 #[derive(Default, Debug, PartialEq)]
 pub(crate) struct Tally {
+    shows_output: bool,
     passed: usize,
     failed: usize,
     ignored: usize,
@@ -33,20 +34,25 @@ pub(crate) struct Tally {
 }
 
 impl Tally {
-    /// Runs the tests that this command starts; fails if the command does.
-    pub(crate) fn run(&mut self, command: &mut Command) -> Result<()> {
-        self.run_to(command, std::io::stdout(), std::io::stderr())
+    pub(crate) fn showing_output() -> Tally {
+        Tally { shows_output: true, ..Tally::default() }
     }
 
-    /// Like `run`, but the output is only part of an error.
-    pub(crate) fn run_quietly(&mut self, command: &mut Command) -> Result<()> {
-        let (mut out, mut err) = (Vec::new(), Vec::new());
+    /// Runs the tests that this command starts; fails if the command does. Output that is not shown is part of the error.
+    pub(crate) fn run(&mut self, command: &mut Command) -> Result<()> {
+        if self.shows_output {
+            return self.run_to(command, std::io::stdout(), std::io::stderr());
+        }
+
+        let mut out = Vec::new();
+        let mut err = Vec::new();
         let result = self.run_to(command, &mut out, &mut err);
         result.with_context(|| format!("{}{}", String::from_utf8_lossy(&out), String::from_utf8_lossy(&err)))
     }
 
     fn run_to(&mut self, command: &mut Command, mut out: impl Write, mut err: impl Write + Send) -> Result<()> {
-        let name = line(command);
+        // The arguments may name hundreds of tests.
+        let name = format!("{:.200}", line(command));
         let mut child = command
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -72,8 +78,7 @@ impl Tally {
     }
 
     /// Counts a test that has passed outside of a test runner.
-    pub(crate) fn pass(&mut self, test: &str) {
-        println!("passed: {test}");
+    pub(crate) fn pass(&mut self) {
         self.passed += 1;
     }
 
@@ -86,10 +91,17 @@ impl Tally {
     pub(crate) fn skip(&mut self, tests: &str, reason: &str) {
         // `counts` subtracts every skipped test from the passed ones.
         self.passed += 1;
-        self.skipped.push(format!("{tests}: {reason}"));
+        self.skipped.push(format!("{}: {reason}", tests.replace(": ", ", ")));
+    }
+
+    pub(crate) fn has_skips(&self) -> bool {
+        !self.skipped.is_empty() || self.ignored > 0
     }
 
     pub(crate) fn report_slowest(&mut self) {
+        if self.times.is_empty() {
+            return;
+        }
         self.times.sort_by(|one, other| other.0.total_cmp(&one.0));
 
         println!("\nthe slowest tests:");

@@ -1,53 +1,51 @@
 //! Sends random operations to two deployments, and concurrent ones to one (`tests/twin`). The seeds are fixed.
 
 use std::ffi::OsStr;
-use std::path::absolute;
-use std::process::Command;
 
 use anyhow::Result;
 
-use crate::moving::in_own_network;
-use crate::step::{Steps, run, succeeds};
-use crate::tally::Tally;
+use crate::moving::ORACLE;
+use crate::namespaces::{self, in_own_network};
+use crate::python;
+use crate::queue::{Job, Load};
+use crate::step::agent_binary;
 
-pub(crate) const STEPS: usize = 7;
+pub(crate) fn alone() -> Result<Vec<Job>> {
+    let binary = agent_binary()?;
+    let curule = binary.as_os_str();
 
-pub(crate) fn check(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
-    steps.announce("the known differences from Consul are narrow and documented");
-    let unit_tests = ["-B", "-m", "unittest", "discover", "-s", "tests/twin/unit", "-t", "tests/twin"];
-    tally.run(Command::new("python3").args(unit_tests))?;
+    Ok(vec![
+        python::unit_tests("twin: the known differences from Consul are narrow and documented", "tests/twin"),
+        script("its checks find planted faults", "planted", &[curule], "--buffer"),
+        script("a client agent answers like its server", "twin.py", &[curule, curule], "--paths --runs 4 --shrink 0"),
+        script("concurrent readers see nothing stale or forbidden", "race.py", &[curule], "--seconds 10"),
+    ])
+}
 
-    let curule = absolute("target/debug/curule")?.into_os_string();
-    let consul = std::env::var_os("CONSUL_ORACLE").filter(|path| !path.is_empty());
-    let mut script = |name: &str, file: &str, programs: Option<&[&OsStr]>, flags: &str| -> Result<()> {
-        steps.announce(name);
-        match programs {
-            None => tally.skip(name, "CONSUL_ORACLE is not set"),
-            Some(_) if !succeeds(in_own_network().arg("true")) => {
-                tally.skip(name, "network namespaces are not available")
-            }
-            Some(programs) => {
-                run(in_own_network().args(["python3", "-B", file]).args(programs).args(flags.split(' ')))?;
-                tally.pass(name);
-            }
-        }
-        Ok(())
-    };
-    script("the twin's checks find planted faults", "tests/twin/planted", Some(&[&curule]), "--buffer")?;
-    let name = "a client agent answers like its server";
-    script(name, "tests/twin/twin.py", Some(&[&curule, &curule]), "--paths --runs 4 --shrink 0")?;
-    script(
-        "concurrent readers see nothing stale or forbidden",
-        "tests/twin/race.py",
-        Some(&[&curule]),
-        "--seconds 10",
-    )?;
-    let both = consul.as_deref().map(|consul| [consul, &curule]);
-    let flags = "--expect deliberate,version,better,harmless --runs 8";
-    let both = both.as_ref().map(|both| &both[..]);
-    script("Curule answers like Consul 1.16.3", "tests/twin/twin.py", both, flags)?;
-    script("the mesh's chains are those of Consul 1.16.3", "tests/twin/pairs.py", both, "--cases 300")?;
-    let moving = consul.as_deref().map(|consul| [consul, consul, OsStr::new("--migrate"), &curule]);
-    let flags = "--expect deliberate,version,better,harmless,promises --runs 5 --shrink 0";
-    script("a live migration changes no answer", "tests/twin/twin.py", moving.as_ref().map(|all| &all[..]), flags)
+pub(crate) fn beside_consul() -> Result<Vec<Job>> {
+    let binary = agent_binary()?;
+    let oracle = ORACLE.path();
+    let consul = oracle.as_deref().unwrap_or_default();
+
+    let both = [consul, binary.as_os_str()];
+    let moving = [consul, consul, OsStr::new("--migrate"), binary.as_os_str()];
+    let expect = "--expect deliberate,version,better,harmless";
+    let jobs = [
+        script("Curule answers like Consul 1.16.3", "twin.py", &both, &format!("{expect} --runs 8")),
+        script("the mesh's chains are those of Consul 1.16.3", "pairs.py", &both, "--cases 300"),
+        script(
+            "a live migration changes no answer",
+            "twin.py",
+            &moving,
+            &format!("{expect},promises --runs 5 --shrink 0"),
+        ),
+    ];
+    Ok(jobs.map(|job| job.needing(&oracle)).into())
+}
+
+fn script(name: &str, file: &str, programs: &[&OsStr], flags: &str) -> Job {
+    let mut command = in_own_network();
+    command.args(["python3", "-B", &format!("tests/twin/{file}")]).args(programs).args(flags.split(' '));
+
+    Job::commands(&format!("twin: {name}"), [command]).costing(Load::Medium, 90).needing(&namespaces::available())
 }

@@ -8,11 +8,8 @@ use anyhow::{Context as _, Result};
 
 use crate::install::{install, unpack};
 use crate::python::environment;
-use crate::step::{Steps, run, succeeds};
-use crate::tally::Tally;
-
-/// How many steps [`check`] announces.
-pub(crate) const STEPS: usize = 3;
+use crate::queue::{Job, Load};
+use crate::step::{run, succeeds};
 
 const WEB: &str = "crates/ui/web";
 /// The tools that check the scripts, and an OpenID provider for the tests. Building the UI does not need them.
@@ -25,30 +22,12 @@ const WEB_SERVERS: [(&str, &[&str]); 2] =
     [("nginx", &["nginx"]), ("apache2", &["apache2-bin", "libapr1", "libaprutil1"])];
 const TESTS: &str = "tests/ui";
 
-/// Checks the UI. Checks whose tools cannot be installed are reported as skipped.
-pub(crate) fn check(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
-    steps.announce("types and lints of the web UI");
-    match tools() {
-        Ok(tools) => {
-            run(Command::new(tools.join("tsc")).args(["--project", WEB]))?;
-            run(Command::new(tools.join("tsc"))
-                .args(["--noEmit", "--strict", "--allowJs", "--checkJs", "--module", "nodenext", "--target", "es2023"])
-                .args(["--typeRoots", ".venv/web/node_modules/@types", "tests/ui/provider.mjs"]))?;
-            run(Command::new(tools.join("eslint"))
-                .args(["--max-warnings=0", "--config"])
-                .arg(format!("{WEB}/eslint.config.js"))
-                .arg(WEB))?;
-        }
-        Err(error) => tally.skip("types and lints of the web UI", &format!("{error:#}")),
-    }
-    steps.announce("the Python environment of the browser tests");
+/// Checks whose tools cannot be installed are reported as skipped.
+pub(crate) fn jobs() -> Result<Vec<Job>> {
     let python = environment("ui", &PACKAGES, MODULES)?;
-    run(Command::new(&python).args(["-m", "mypy", "--strict", "--ignore-missing-imports", TESTS]))?;
-    steps.announce("the web UI in a browser");
-    if let Err(error) = browser() {
-        tally.skip("the web UI in a browser", &format!("{error:#}"));
-        return Ok(());
-    }
+    let mut types = Command::new(&python);
+    types.args(["-m", "mypy", "--strict", "--ignore-missing-imports", "--cache-dir=/dev/null", TESTS]);
+
     // The tests that need these are skipped without them. Installing them would start them as services.
     for (program, packages) in WEB_SERVERS {
         if let Err(error) = unpack(program, packages) {
@@ -58,7 +37,33 @@ pub(crate) fn check(steps: &mut Steps, tally: &mut Tally) -> Result<()> {
     if let Err(error) = crate::python::envoy() {
         eprintln!("==> {error:#}");
     }
-    tally.run(&mut in_browser(&python, "target/debug/curule", &["-m", "unittest", "discover", "-s", TESTS])?)
+
+    let tests = in_browser(&python, "target/debug/curule", &["-m", "unittest", "discover", "-s", TESTS])?;
+    Ok(vec![
+        lint_scripts(),
+        Job::commands("web UI: types of its tests", [types]).costing(Load::Medium, 20),
+        Job::tests("web UI: in a browser", tests).costing(Load::Medium, 500).needing(&browser()),
+    ])
+}
+
+fn lint_scripts() -> Job {
+    let name = "web UI: types and lints";
+    let tools = match tools() {
+        Ok(tools) => tools,
+        Err(reason) => return Job::skipped(name, &reason),
+    };
+
+    let mut scripts = Command::new(tools.join("tsc"));
+    scripts.args(["--project", WEB]);
+
+    let mut provider = Command::new(tools.join("tsc"));
+    provider.args(["--noEmit", "--strict", "--allowJs", "--checkJs", "--module", "nodenext", "--target", "es2023"]);
+    provider.args(["--typeRoots", ".venv/web/node_modules/@types", "tests/ui/provider.mjs"]);
+
+    let mut lints = Command::new(tools.join("eslint"));
+    lints.args(["--max-warnings=0", "--config", &format!("{WEB}/eslint.config.js"), WEB]);
+
+    Job::commands(name, [scripts, provider, lints]).costing(Load::Medium, 20)
 }
 
 /// Regenerates the screenshots in the docs.

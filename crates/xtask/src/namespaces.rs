@@ -1,0 +1,28 @@
+//! Gives a command its own network, processes and mounts. None of its processes outlives it.
+
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+
+use crate::step::succeeds;
+
+pub(crate) const NAMESPACES: [&str; 6] = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
+pub(crate) const NEEDS_ROOT: &str = "it needs root, or user namespaces";
+
+/// A command that runs its arguments as root of new namespaces.
+pub(crate) fn in_own_network() -> Command {
+    let [unshare, flags @ ..] = NAMESPACES;
+    let mut command = Command::new(unshare);
+    command.args(flags).args(["--map-root-user", "sh", "-c", r#"ip link set lo up && exec "$@""#, "sh"]);
+    command
+}
+
+pub(crate) fn available() -> Result<()> {
+    probe("true", NEEDS_ROOT)
+}
+
+/// Fails with `reason` unless this line of shell succeeds in new namespaces.
+pub(crate) fn probe(script: &str, reason: &'static str) -> Result<()> {
+    ensure!(succeeds(in_own_network().args(["sh", "-c", script])), reason);
+    Ok(())
+}
