@@ -34,6 +34,10 @@ pub struct Aliases {
 }
 
 impl Aliases {
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_name.is_empty()
+    }
+
     /// Stores a resolver's answer about `name`. An unreadable or missing answer counts as empty.
     pub fn learn(&mut self, name: Name<Bytes>, answer: Option<&[u8]>) {
         let message = answer.and_then(|answer| Message::from_slice(answer).ok());

@@ -146,27 +146,49 @@ impl<R: Rng> Answerer<'_, R> {
         let limit = self.settings().a_record_limit;
         found.answer.reserve(instances.len());
         let mut given = SeenAddresses::default();
-        let mut alias = None;
+        let mut aliases = Vec::new();
         for instance in instances {
             match address::of_instance(instance, rtype, |text| is_name(text, owner)) {
                 Some(Address::Node(ip) | Address::Own(ip)) if wants(rtype, ip) && given.is_new(ip) => {
                     found.answer.push(Record::address(owner.clone(), ttl_s, ip));
                 }
-                Some(Address::Name(text)) if alias.is_none() => {
-                    alias = name::from_text(text);
-                    self.limit = self.limit.or(alias.is_none().then_some(Limit::InvalidName));
-                }
+                Some(Address::Name(text)) => aliases.push(text),
                 _ => {}
             }
             if limit > 0 && found.answer.len() >= limit {
                 return;
             }
         }
-        if let Some(target) = alias.filter(|_| found.answer.is_empty()) {
-            let mut led_to = self.target_records(&target, ttl_s, asked.depth);
+        if found.answer.is_empty()
+            && let Some((target, mut led_to)) = self.choose_alias(&aliases, ttl_s, asked.depth)
+        {
             found.answer.push(Record { owner: owner.clone(), ttl_s, content: Content::Cname(target) });
             found.answer.append(&mut led_to);
         }
+    }
+
+    /// The first of these host names, with its records.
+    ///
+    /// The request is answered again once the recursors have replied, and the instances then have another order. So that
+    /// pass prefers a name that needs no further question.
+    fn choose_alias(&mut self, hosts: &[&str], ttl_s: u32, depth: u8) -> Option<(Name<Bytes>, Vec<Record>)> {
+        let wanted_before = self.wanted.len();
+        let mut unresolved = None;
+
+        for host in hosts {
+            let Some(target) = name::from_text(host) else {
+                self.limit = self.limit.or(Some(Limit::InvalidName));
+                continue;
+            };
+
+            self.wanted.truncate(wanted_before);
+            let records = self.target_records(&target, ttl_s, depth);
+            if self.context.aliases.is_empty() || self.wanted.len() == wanted_before {
+                return Some((target, records));
+            }
+            unresolved = Some((target, records));
+        }
+        unresolved
     }
 
     /// One SRV record per target and port, with node addresses and metadata in the additional section.

@@ -83,6 +83,19 @@ fn a_chain_of_aliases_ends_with_addresses_or_the_tc_flag() {
 }
 
 #[test]
+fn the_host_name_in_a_reply_is_the_one_that_was_resolved() {
+    let home = with_recursor(|_| Says::address([10, 0, 0, 1]));
+    let agent = home.start();
+    for number in 0..10 {
+        register(&agent, &format!("db{number}"), &format!("db{number}.test"));
+    }
+
+    let answers: Vec<_> = (0..30).map(|_| agent.dig(WEB, "A").ask().answer).collect();
+    assert!(answers.iter().all(|answer| answer.len() == 2), "{answers:?}");
+    assert!(answers.iter().any(|answer| *answer != answers[0]), "only one instance is used");
+}
+
+#[test]
 fn each_host_name_of_an_srv_reply_has_its_address() {
     let home = with_recursor(|_| Says::address([10, 0, 0, 1]));
     let agent = home.start();
