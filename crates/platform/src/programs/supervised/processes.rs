@@ -17,13 +17,18 @@ pub(super) struct Process {
     pub parent: Pid,
     pub is_zombie: bool,
     pub is_shell: bool,
-    /// A bit mask.
+    /// Bit masks.
     pub ignored_signals: u64,
+    pub caught_signals: u64,
 }
 
 impl Process {
     pub(super) fn ignores(&self, signal: Signal) -> bool {
         self.ignored_signals >> (signal as i32 - 1) & 1 == 1
+    }
+
+    pub(super) fn catches(&self, signal: Signal) -> bool {
+        self.caught_signals >> (signal as i32 - 1) & 1 == 1
     }
 
     fn read(id: Pid) -> Option<Process> {
@@ -41,6 +46,7 @@ impl Process {
             is_zombie: field(3)? == "Z" && field(20)? == "1",
             is_shell: false,
             ignored_signals: field(33)?.parse().ok()?,
+            caught_signals: field(34)?.parse().ok()?,
         })
     }
 }

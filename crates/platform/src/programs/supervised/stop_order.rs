@@ -2,13 +2,16 @@
 //!
 //! A server stops its own workers, and its last requests may need its helpers. So a process gets the signal only once the
 //! program and its own parent have ended. The exception is the command that a shell waits for: a shell runs its traps
-//! only after that command, and bash ignores SIGQUIT.
+//! only after that command, and bash ignores SIGQUIT. The processes beside a server, such as `tee` in its pipeline, wait for
+//! its end too.
 //!
 //! Invariants: no process is due twice.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::iter::successors;
 use std::time::Duration;
 
+use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 
 use super::processes::Process;
@@ -16,8 +19,14 @@ use super::processes::Process;
 /// How long a shell has to react to its signal.
 const SHELL_TIMEOUT: Duration = Duration::from_secs(1);
 
-#[derive(Default)]
 pub(super) struct StopOrder {
+    signal: Signal,
+    /// The processes that listened on a port of the service, and their ancestors.
+    servers: BTreeSet<Pid>,
+    /// The processes that had a handler for the signal. A shell does not count, because `exec` also removes it.
+    catchers: BTreeSet<Pid>,
+    /// A trap may pass the signal on. Its effect shows only after a moment.
+    has_trap: bool,
     signalled: BTreeMap<Pid, Signalled>,
 }
 
@@ -35,6 +44,22 @@ struct Signalled {
 }
 
 impl StopOrder {
+    /// `members` is the group before the first signal.
+    pub(super) fn new(signal: Signal, members: &[Process], listens: impl Fn(Pid) -> bool) -> StopOrder {
+        let parent = |child: &&Process| members.iter().find(|member| member.id == child.parent);
+        let listeners = members.iter().filter(|member| listens(member.id));
+        let servers = listeners.flat_map(|listener| successors(Some(listener), parent).take(members.len()));
+        let catchers = || members.iter().filter(|member| member.catches(signal));
+
+        StopOrder {
+            signal,
+            servers: servers.map(|member| member.id).collect(),
+            catchers: catchers().filter(|member| !member.is_shell).map(|member| member.id).collect(),
+            has_trap: catchers().any(|member| member.is_shell),
+            signalled: BTreeMap::new(),
+        }
+    }
+
     /// Records that a process gets the signal.
     pub(super) fn note(&mut self, now: Duration, id: Pid, members: &[Process]) {
         self.signalled.insert(id, Signalled { at: now, children: children(id, members).collect() });
@@ -44,15 +69,25 @@ impl StopOrder {
     pub(super) fn take_due(&mut self, now: Duration, progress: Progress, members: &[Process]) -> Vec<Process> {
         let is_due = |member: &Process| match running(members).find(|parent| parent.id == member.parent) {
             Some(parent) => !progress.have_ports_closed && self.is_waiting_shell(now, parent, members),
-            None => progress.has_program_ended,
+            None => progress.has_program_ended && (!self.has_trap || now >= SHELL_TIMEOUT),
         };
-        let waiting = running(members).filter(|member| !self.signalled.contains_key(&member.id));
+        let is_server = |member: &Process| self.servers.contains(&member.id);
+        let is_serving = running(members).any(|member| is_server(member) && !member.is_shell);
+
+        let waiting =
+            running(members).filter(|member| !self.has_got_signal(member) && (!is_serving || is_server(member)));
         let due: Vec<Process> = waiting.copied().filter(is_due).collect();
 
         for member in &due {
             self.note(now, member.id, members);
         }
         due
+    }
+
+    /// Many servers remove their handler at the first signal, so that a second one ends them at once.
+    fn has_got_signal(&self, member: &Process) -> bool {
+        let has_removed_handler = self.catchers.contains(&member.id) && !member.catches(self.signal);
+        has_removed_handler || self.signalled.contains_key(&member.id)
     }
 
     /// A new child shows that the shell runs a trap.
@@ -76,13 +111,20 @@ mod tests {
 
     use nix::unistd::Pid;
 
-    use super::{Process, Progress, StopOrder};
+    use super::{Process, Progress, Signal, StopOrder};
 
     const PROGRAM: i32 = 10;
 
     fn process(id: i32, parent: i32) -> Process {
         let parent = Pid::from_raw(parent);
-        Process { id: Pid::from_raw(id), parent, is_zombie: false, is_shell: false, ignored_signals: 0 }
+        Process {
+            id: Pid::from_raw(id),
+            parent,
+            is_zombie: false,
+            is_shell: false,
+            ignored_signals: 0,
+            caught_signals: 0,
+        }
     }
 
     fn shell(id: i32, parent: i32) -> Process {
@@ -90,7 +132,7 @@ mod tests {
     }
 
     fn after_signal(members: &[Process]) -> StopOrder {
-        let mut order = StopOrder::default();
+        let mut order = StopOrder::new(Signal::SIGTERM, members, |_| false);
         order.note(Duration::ZERO, Pid::from_raw(PROGRAM), members);
         order
     }

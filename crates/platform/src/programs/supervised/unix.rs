@@ -86,12 +86,13 @@ impl Supervised {
         let signal = signal.raw();
         let begin = Instant::now();
         let had_open_port = processes::is_any_open(ports);
-        let mut order = StopOrder::default();
+        let at_begin = processes::group(self.group).unwrap_or_default();
+        let mut order = StopOrder::new(signal, &at_begin, |id| processes::listens(id, ports));
         let mut is_group_signalled = false;
 
         self.reap()?;
         if self.status.is_none() {
-            order.note(Duration::ZERO, self.program, &processes::group(self.group).unwrap_or_default());
+            order.note(Duration::ZERO, self.program, &at_begin);
             send(self.program, signal);
         }
 

@@ -64,6 +64,40 @@ fn a_server_gets_its_signal_before_its_helpers() {
 }
 
 #[test]
+fn a_server_gets_one_signal_and_keeps_its_pipeline() {
+    // A second signal or a closed pipe would end it before it has completed.
+    let program = "
+import signal, sys, time
+def stop(*_):
+    signal.signal(signal.SIGTERM, signal.SIG_DFL)
+    time.sleep(2)
+    print('the last request', flush=True)
+    open('completed', 'w')
+    sys.exit()
+signal.signal(signal.SIGTERM, stop)
+open('started', 'w')
+time.sleep(120)
+";
+
+    for script in [
+        "python3 ../server.py | (exec 3<&-; touch piped; exec cat)",
+        "touch piped; trap 'kill $!; wait' TERM; python3 ../server.py & wait",
+        "touch piped; trap 'kill $!' TERM; python3 ../server.py & wait",
+    ] {
+        let home = Home::dev();
+        let agent = home.start();
+        home.write("server.py", program);
+        let (mut run, _) = start_with_listener(&home, &agent, "", script);
+        run.await_file("started");
+        run.await_file("piped");
+
+        run.signal(Signal::SIGTERM);
+        run.exit_code();
+        assert!(run.has("completed"), "{script}: {}", run.errors());
+    }
+}
+
+#[test]
 fn a_background_job_that_ignores_the_signal_gets_sigterm() {
     let home = Home::dev();
     let agent = home.start();
