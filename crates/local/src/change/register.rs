@@ -15,7 +15,7 @@ use crate::mistakes::is_implausible;
 use crate::service::ServiceDefinition;
 use crate::sidecar::{self, Sidecar};
 use crate::store::files::StoredRemoval;
-use crate::{Local, Source};
+use crate::{Local, LocalCheck, Source};
 
 const NODE_REASON: &str =
     "Maintenance mode is enabled for this node, but no reason was provided. This is a default message.";
@@ -35,10 +35,13 @@ impl Draft {
         let mut service = definition.node_service();
         service.imply_addresses();
         let service = Arc::new(service);
-        let replace_checks = replace_checks || self.local.runs_other_program(&service);
+        let is_takeover = self.local.runs_other_program(&service);
+        let replace_checks = replace_checks || is_takeover;
 
         self.put_service(Arc::clone(&service), token, source, false);
         self.put_checks(&service, definition.all_checks().cloned().collect(), token, source, replace_checks)?;
+        self.remove_obsolete_run_checks(&service.id, definition, is_takeover);
+
         let Some(mut sidecar) = sidecar else { return Ok(()) };
         sidecar.apply_defaults(&self.local, &self.local.settings.sidecar_ports)?;
         let Sidecar { service, checks, token: own } = sidecar;
@@ -47,7 +50,8 @@ impl Draft {
         self.put_checks(&service, checks, token, source, replace_checks)
     }
 
-    /// Registers the checks that came with a service. With `replace`, its other checks go, except maintenance mode.
+    /// Registers the checks that came with a service. With `replace`, its other checks go, except those of maintenance mode
+    /// and `services run`.
     pub(super) fn put_checks(
         &mut self,
         service: &NodeService,
@@ -71,11 +75,28 @@ impl Draft {
         }
         if replace {
             let ids = self.local.checks_of(&service.id).map(|own| &own.check.check_id);
-            let others: Vec<_> =
-                ids.filter(|id| !given.contains(*id) && !id.starts_with(SERVICE_MAINTENANCE)).cloned().collect();
+            let stays = |id: &str| given.contains(id) || id.starts_with(SERVICE_MAINTENANCE) || is_run_check(id);
+            let others: Vec<_> = ids.filter(|id| !stays(id)).cloned().collect();
             others.iter().for_each(|id| self.remove_check(id));
         }
         Ok(())
+    }
+
+    /// The check of `services run` outlasts the registrations of its own program. It goes if another program or run takes
+    /// the ID, or if a run has left it behind in maintenance mode, where no timer removes it.
+    fn remove_obsolete_run_checks(&mut self, service_id: &str, definition: &ServiceDefinition, is_takeover: bool) {
+        let new_run = definition.all_checks().map(|check| &check.check_id).find(|id| is_run_check(id));
+        let has_timer = |check: &CheckType| !check.deregister_critical_service_after.is_zero();
+        let is_obsolete = |own: &&LocalCheck| match new_run {
+            Some(id) => *id != own.check.check_id,
+            None => {
+                is_takeover || own.status() == Status::Critical && !own.definition.as_deref().is_some_and(has_timer)
+            }
+        };
+
+        let runs = self.local.checks_of(service_id).filter(|own| is_run_check(&own.check.check_id));
+        let obsolete: Vec<_> = runs.filter(is_obsolete).map(|own| own.check.check_id.clone()).collect();
+        obsolete.iter().for_each(|id| self.remove_check(id));
     }
 
     /// Removes a service with its checks and its sidecar.
@@ -164,16 +185,22 @@ impl Draft {
     }
 }
 
+fn is_run_check(id: &str) -> bool {
+    id.starts_with(PROGRAM_RUNS)
+}
+
 impl Local {
     /// Whether `services run` has this ID for a program that listens elsewhere. Its checks would fail the new instance, and
     /// then remove it.
     fn runs_other_program(&self, new: &NodeService) -> bool {
         let is_elsewhere = |old: &NodeService| {
-            (old.port, &old.address, &old.socket_path) != (new.port, &new.address, &new.socket_path)
+            // Without an address, a service has the node's, which a program may also spell out.
+            let has_other_address = !old.address.is_empty() && !new.address.is_empty() && old.address != new.address;
+            has_other_address || old.port != new.port || old.socket_path != new.socket_path
         };
 
         self.service(&new.id).is_some_and(|own| is_elsewhere(&own.written))
-            && self.checks_of(&new.id).any(|own| own.check.check_id.starts_with(PROGRAM_RUNS))
+            && self.checks_of(&new.id).any(|own| is_run_check(&own.check.check_id))
     }
 
     /// A check as the catalog shows it before its first result.

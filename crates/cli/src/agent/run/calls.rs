@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use state::health::SERVICE_MAINTENANCE;
+use state::health::{PASSING, PROGRAM_RUNS, SERVICE_MAINTENANCE};
 use tokio::time::timeout;
 
 use crate::agent::definition::text_of;
@@ -13,16 +13,28 @@ use crate::client::{Answer, Client, Failure, Path, Request};
 /// An agent without a leader holds a change for up to 10 s.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The checks of a service that the agent has, and those of its node.
+/// A service that the agent has, with its checks and those of its node.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Listing {
+    service: Value,
     checks: Option<Vec<Value>>,
 }
 
 impl Listing {
     pub(super) fn has(&self, check_id: &str) -> bool {
         self.checks().any(|check| check["CheckID"] == check_id)
+    }
+
+    /// Whether the program of a run is serving at the address and the port of this registration.
+    pub(super) fn has_run_at(&self, body: &Value) -> bool {
+        let is_same_place = body["Port"].as_u64().is_some_and(|port| port != 0)
+            && body["Port"] == self.service["Port"]
+            && text_of(body, "Address") == text_of(&self.service, "Address");
+        let is_serving =
+            |check: &Value| text_of(check, "CheckID").starts_with(PROGRAM_RUNS) && check["Status"] == PASSING;
+
+        is_same_place && self.checks().any(is_serving)
     }
 
     /// The reason of the service's maintenance mode.

@@ -35,8 +35,10 @@ pub(super) enum Phase {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Standing {
-    /// This run has not changed anything yet, so it may replace any other registration.
+    /// This run has not changed anything yet, so it may replace another registration.
     New,
+    /// Another run serves the same port under this ID. This one may be a second start by mistake, whose program will fail.
+    Waiting,
     /// It has begun the steps of a registration, and must do them again.
     Registering,
     Registered,
@@ -110,7 +112,7 @@ impl<'a> Presence<'a> {
 
     /// Takes the service out of discovery, if it is still this run's.
     pub(super) async fn end(&mut self) {
-        let was_registered = !matches!(self.standing, Standing::New | Standing::Registering);
+        let was_registered = !matches!(self.standing, Standing::New | Standing::Waiting | Standing::Registering);
 
         if let Err(failure) = self.withdraw().await
             && was_registered
@@ -145,9 +147,12 @@ impl<'a> Presence<'a> {
     }
 
     async fn renew(&mut self, phase: Phase) -> Result<(), Failure> {
-        if matches!(self.standing, Standing::New | Standing::Registering) {
+        if matches!(self.standing, Standing::New | Standing::Waiting | Standing::Registering) {
             self.adopt_token().await;
             self.register().await?;
+        }
+        if self.standing == Standing::Waiting {
+            return Ok(());
         }
         if self.beat(phase).await? {
             self.standing = Standing::Registered;
@@ -171,7 +176,7 @@ impl<'a> Presence<'a> {
     }
 
     async fn between_heartbeats(&mut self) {
-        let is_settled = !self.is_failing && self.standing != Standing::Missing;
+        let is_settled = !self.is_failing && !matches!(self.standing, Standing::Missing | Standing::Waiting);
         let pause = sleep(if is_settled { HEARTBEAT_INTERVAL } else { RETRY_INTERVAL });
 
         if is_settled && self.standing == Standing::Registered {
@@ -187,6 +192,10 @@ impl<'a> Presence<'a> {
     /// Registers the service with checks that have no result yet.
     async fn register(&mut self) -> Result<(), Failure> {
         let before = self.listing().await?;
+        if before.as_ref().is_some_and(|listing| self.waits_for_other_run(listing)) {
+            return Ok(());
+        }
+
         let maintenance = before.as_ref().and_then(Listing::maintenance);
         // An attempt that has failed may have ended it at an agent of Consul.
         if maintenance.is_some() || self.standing != Standing::Registering {
@@ -218,6 +227,19 @@ impl<'a> Presence<'a> {
         self.standing = Standing::Registered;
         self.explain_registration();
         Ok(())
+    }
+
+    fn waits_for_other_run(&mut self, listing: &Listing) -> bool {
+        let has_begun = !matches!(self.standing, Standing::New | Standing::Waiting);
+        if has_begun || !listing.has_run_at(&self.service.definition.body()) {
+            return false;
+        }
+
+        if std::mem::replace(&mut self.standing, Standing::Waiting) == Standing::New {
+            let id = go::quote(self.service.id());
+            (self.complain)(format!("Another run has service {id} on the same port; registering once it stops"));
+        }
+        true
     }
 
     async fn replace(&mut self) -> Result<(), Failure> {

@@ -231,6 +231,7 @@ fn a_plain_registration_takes_the_id_over_only_with_another_port() {
     };
 
     assert_eq!(checks_after(r#"{"Name": "web", "Port": 80, "Tags": ["new"]}"#), 1);
+    assert_eq!(checks_after(r#"{"Name": "web", "Port": 80, "Address": "127.0.0.1"}"#), 1);
     assert_eq!(checks_after(r#"{"Name": "web", "Port": 81}"#), 0);
     wait_until("the run notices", || run.errors().contains("has replaced"));
 

@@ -47,6 +47,53 @@ fn maintenance_mode_outlasts_a_crash_and_a_restart() {
 }
 
 #[test]
+fn a_plain_registration_removes_the_check_of_a_run_that_has_ended() {
+    let home = Home::dev();
+    let agent = home.start();
+    let mut run = Run::start(&home, agent.http, "run", &WEB, "echo $$ >program; exec sleep 120");
+    await_passing(&agent, 80);
+    set_maintenance(&agent, true);
+    kill(run.process("program"), Signal::SIGKILL).unwrap();
+    run.exit_code();
+
+    agent.put("/v1/agent/service/register", r#"{"Name": "web", "Port": 80}"#).status(200);
+    set_maintenance(&agent, false);
+    await_passing(&agent, 80);
+}
+
+#[test]
+fn a_program_that_replaces_its_checks_is_still_deregistered() {
+    let home = Home::dev();
+    let agent = home.start();
+    let mut run = Run::start(&home, agent.http, "run", &WEB, "echo $$ >program; exec sleep 120");
+    await_passing(&agent, 80);
+    agent.put("/v1/agent/service/register?replace-existing-checks=true", r#"{"Name": "web", "Port": 80}"#).status(200);
+
+    kill(run.process("program"), Signal::SIGKILL).unwrap();
+    run.exit_code();
+    assert!(instances(&agent, "").is_empty());
+}
+
+#[test]
+fn a_second_run_on_the_same_port_waits_until_the_first_one_stops() {
+    let home = Home::dev();
+    let agent = home.start();
+    let first = Run::start(&home, agent.http, "first", &["-name=web", "-port=80", "-drain=1h"], PROGRAM);
+    await_passing(&agent, 80);
+    let checks = || agent.get("/v1/agent/checks").json();
+    let before = checks();
+
+    assert_eq!(Run::start(&home, agent.http, "mistake", &WEB, "exit 1").exit_code(), Some(1));
+    let second = Run::start(&home, agent.http, "second", &["-name=web", "-port=80", "-tag=second"], PROGRAM);
+    second.await_file("started");
+    assert_eq!(checks(), before);
+    second.await_message("Another run");
+
+    first.signal(Signal::SIGTERM);
+    wait_until("the second run has the ID", || instances(&agent, "passing&tag=second").len() == 1);
+}
+
+#[test]
 fn an_instance_in_maintenance_is_not_removed_after_its_run_is_killed() {
     let home = Home::durable();
     let agent = home.start();
