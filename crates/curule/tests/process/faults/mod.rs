@@ -41,6 +41,7 @@ mod replacing;
 mod replication;
 mod restores;
 mod reused_responses;
+mod rolling_upgrade;
 pub(crate) mod servers_away;
 mod unsynced;
 pub(crate) mod upkeep;
