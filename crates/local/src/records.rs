@@ -82,6 +82,13 @@ impl LocalCheck {
         self.definition.as_ref().filter(|_| self.basis != Basis::Broken)?.kind()
     }
 
+    /// Whether it is critical, although no regular run has failed.
+    #[must_use]
+    pub fn has_unconfirmed_failure(&self) -> bool {
+        let has_runs = self.definition.as_ref().is_some_and(|definition| !definition.interval.is_zero());
+        has_runs && self.basis == Basis::Known && self.status() == Status::Critical && self.critical_since.is_none()
+    }
+
     pub(crate) fn status(&self) -> Status {
         Status::parse(&self.check.status).unwrap_or(Status::Critical)
     }

@@ -1,8 +1,9 @@
-//! Asks the servers whether a session depends on a check. Such a session ends when the check turns critical.
+//! Asks the servers whether a session depends on a check or on its aliases. Such a session ends when the check turns critical.
 
 use std::time::Duration;
 
 use server::{ReadMode, ReadOptions};
+use state::Folded;
 use state::health::CRITICAL;
 use state::session::NodeSessions;
 use tokio::time::timeout;
@@ -35,7 +36,8 @@ impl Sessions {
             return false;
         };
 
+        let failing = agent.local().checks_that_fail_with(check_id);
         let mut bound = found.answer.iter().flat_map(|session| session.check_ids());
-        found.meta.filtered || bound.any(|id| id.eq_ignore_ascii_case(check_id))
+        found.meta.filtered || bound.any(|id| failing.contains(&Folded::from(id)))
     }
 }

@@ -7,6 +7,7 @@ use state::{Command, Outcome};
 use wire::duration::GoDuration;
 use wire::json;
 
+use super::restarts;
 use crate::Api;
 use crate::http::{Caller, Facts, Failure, Guard, Rendered, Reply, Request, Route, decode, read_options, serve_query};
 
@@ -173,6 +174,8 @@ async fn create(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, 
         checks,
         ..Session::default()
     };
+
+    restarts::await_checks(api, caller, &session).await;
     match write(api, caller, CREATE, session).await? {
         Outcome::Created(id) => Ok(Reply::json(&Created { id })),
         _ => Err(Failure::internal("apply failed: unexpected outcome")),

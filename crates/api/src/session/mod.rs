@@ -1,2 +1,3 @@
 //! Sessions: HTTP API.
 pub mod http;
+mod restarts;

@@ -4,6 +4,9 @@
 //! this agent changes together with it.
 //! Not here: following a target on another node (`agent`).
 
+use std::collections::BTreeSet;
+
+use state::Folded;
 use state::health::HealthCheck;
 
 use super::definition::{CheckType, Kind};
@@ -100,6 +103,24 @@ impl LocalCheck {
 }
 
 impl Local {
+    /// The IDs of this check and of the local aliases that fail with it.
+    #[must_use]
+    pub fn checks_that_fail_with(&self, id: &str) -> BTreeSet<Folded> {
+        let mut found = BTreeSet::new();
+        let mut services = BTreeSet::new();
+        let mut waiting = Vec::from_iter(self.check(id));
+
+        while let Some(own) = waiting.pop() {
+            found.insert(Folded::from(&*own.check.check_id));
+
+            let service = Folded::from(&*own.check.service_id);
+            if services.insert(service.clone()) {
+                waiting.extend(self.aliases_of(&service).iter().filter_map(|alias| self.check(&alias.exact)));
+            }
+        }
+        found
+    }
+
     /// The result of a local alias. `None` while a check of its target has no result yet.
     ///
     /// Compat: an alias check of the node counts as one of the node's checks.

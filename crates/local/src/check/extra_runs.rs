@@ -106,7 +106,7 @@ impl ExtraRuns {
     /// Whether a failure at this time may still be a restart, which must not end a session.
     #[must_use]
     pub fn may_be_restart(&self, now: Duration) -> bool {
-        now < self.confirmation_time()
+        self.is_starting || now < self.confirmation_time()
     }
 
     pub fn note_result(&mut self, status: Status, is_extra: bool, spares_sessions: bool) {
@@ -127,7 +127,8 @@ impl ExtraRuns {
             return None;
         }
 
-        let confirmation = (self.needs_confirmation && !is_flapping).then(|| self.confirmation_time());
+        let confirmation =
+            (self.needs_confirmation && !is_flapping && !self.is_starting).then(|| self.confirmation_time());
         let for_port = if self.is_starting && self.runs > 0 { self.follow_up() } else { self.after_change() };
         for_port.into_iter().chain(confirmation).min()
     }
@@ -242,6 +243,7 @@ mod tests {
 
         assert_eq!(runs(locked, "occcccccccccccccccc"), "----s-----------f--");
         assert_eq!(runs(locked, "occcccnnnoooooooooo"), "----s-s-s---p------");
+        assert_eq!(results(locked, &format!("occcc{}ooooo", "n".repeat(30))).replace('s', ""), "p");
         assert_eq!(runs(Target { delay_ticks: 0, ..locked }, "occ"), "-f-");
     }
 

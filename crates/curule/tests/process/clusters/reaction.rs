@@ -112,6 +112,46 @@ fn a_restart_keeps_a_session_and_a_crash_ends_it() {
     assert_eq!(agent.get("/v1/session/list").json()[0]["Name"], "restarting");
 }
 
+/// Registers the service `web`, and returns its listener once the agent has seen that.
+fn start_web(agent: &Agent, port: u16) -> TcpListener {
+    let check = json!({"CheckID": "web", "TCP": format!("127.0.0.1:{port}"), "Interval": "1000h"});
+    agent.put_json("/v1/agent/service/register", &json!({"Name": "web", "Check": check})).status(200);
+    wait_until("it has run", || agent.get("/v1/agent/checks").send().text().contains("refused"));
+
+    let listener = listen(1, port);
+    await_status(agent, "web", "passing");
+    listener
+}
+
+#[test]
+fn a_session_on_an_alias_is_spared_too() {
+    let home = Home::dev();
+    let agent = home.start();
+    let listener = start_web(&agent, free_port());
+    let alias = json!({"Name": "job", "Check": {"CheckID": "alias", "AliasService": "web"}});
+    agent.put_json("/v1/agent/service/register", &alias).status(200);
+    agent.put_json("/v1/session/create", &json!({"Checks": ["alias"]})).status(200);
+
+    drop(listener);
+    wait_until("the alias fails", || status(&agent, "alias") != "passing");
+    assert_eq!(status(&agent, "alias"), "warning");
+}
+
+#[test]
+fn a_restarted_program_gets_its_session_at_once() {
+    let home = Home::dev();
+    let agent = home.start();
+    let port = free_port();
+    let create = || agent.put_json("/v1/session/create", &json!({"Checks": ["web"]}));
+
+    drop(start_web(&agent, port));
+    await_status(&agent, "web", "critical");
+    create().status(500).contains("critical");
+
+    let _restarted = listen(1, port);
+    create().status(200);
+}
+
 #[test]
 fn one_key_turns_the_watching_of_ports_off() {
     let homes = [Home::dev().config("disable_port_watch = true"), Home::dev()];
