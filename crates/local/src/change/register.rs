@@ -62,6 +62,7 @@ impl Draft {
     ) -> Result<(), Error> {
         let span = |span: GoDuration| if span.is_zero() { String::new() } else { span.to_string() };
         let mut given = BTreeSet::new();
+        let mut has_new_check = false;
         for mut check in with_ids(checks, service) {
             self.local.settings.admit(&check, source)?;
             if check.name.is_empty() {
@@ -71,14 +72,19 @@ impl Draft {
             let initial =
                 Arc::new(HealthCheck { interval: span(check.interval), timeout: span(check.timeout), ..shown });
             let new = NewCheck { initial, definition: Some(Arc::new(check)), token: token.to_owned(), source };
+            has_new_check |= self.local.check(&new.initial.check_id).is_none();
             given.insert(self.put_check_beside_others(new)?);
         }
-        if replace {
-            let ids = self.local.checks_of(&service.id).map(|own| &own.check.check_id);
-            let stays = |id: &str| given.contains(id) || id.starts_with(SERVICE_MAINTENANCE) || is_run_check(id);
-            let others: Vec<_> = ids.filter(|id| !stays(id)).cloned().collect();
-            others.iter().for_each(|id| self.remove_check(id));
-        }
+
+        let is_replaced = |own: &&LocalCheck| {
+            let id = &own.check.check_id;
+            // A client does not know the ID of a renamed check, so a check with a new ID replaces it.
+            let is_replaceable = replace || own.shared_id().is_some() && has_new_check;
+            is_replaceable && !given.contains(id) && !id.starts_with(SERVICE_MAINTENANCE) && !is_run_check(id)
+        };
+        let replaced = self.local.checks_of(&service.id).filter(is_replaced);
+        let ids: Vec<_> = replaced.map(|own| own.check.check_id.clone()).collect();
+        ids.iter().for_each(|id| self.remove_check(id));
         Ok(())
     }
 

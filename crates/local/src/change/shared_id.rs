@@ -32,7 +32,7 @@ fn with_id(check: &HealthCheck, check_id: &str) -> Arc<HealthCheck> {
 
 impl LocalCheck {
     /// The ID with which a renamed check was registered.
-    fn shared_id(&self) -> Option<&str> {
+    pub(super) fn shared_id(&self) -> Option<&str> {
         let shared_id = shared_id_in(&self.check.check_id, &self.check.service_id)?;
         (self.definition.as_ref()?.check_id == shared_id).then_some(shared_id)
     }

@@ -70,6 +70,21 @@ fn registering_again_changes_no_id_until_the_shared_one_is_free() {
 }
 
 #[test]
+fn a_check_with_its_own_id_replaces_the_renamed_one() {
+    let update = |body| {
+        let definition = serde_json::from_value(body).unwrap();
+        Change::RegisterService { definition, token: String::new(), replace_checks: false }
+    };
+
+    let mut rig = twins();
+    rig.ask(update(json!({"Name": "a"})));
+    assert_eq!(rig.listed(), "a b c=critical c@a=passing");
+
+    rig.ask(update(with_check("a", "own")));
+    assert_eq!(rig.listed(), "a b c=critical own=critical");
+}
+
+#[test]
 fn a_heartbeat_keeps_all_alive_and_a_failure_concerns_only_the_holder() {
     let mut rig = twins();
     for _ in 0..3 {
