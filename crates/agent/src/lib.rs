@@ -22,7 +22,6 @@ mod events;
 pub mod exec;
 pub mod file_names;
 mod following;
-pub mod logbook;
 pub mod member;
 mod membership;
 mod migration;
@@ -32,7 +31,6 @@ mod outputs;
 mod owner;
 pub mod persist;
 mod pool;
-pub mod profile;
 mod rpc_methods;
 mod server_versions;
 mod servers;
@@ -56,6 +54,7 @@ use local::change::Change;
 use local::check::definition::CheckDefinition;
 use local::owner::Owner;
 use local::service::ServiceDefinition;
+use observe::logbook::Logbook;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
@@ -97,7 +96,7 @@ struct Shared {
     certificates: ca::Certificates,
     own_certificates: Mutex<checkup::OwnCertificates>,
     /// Set once the agent runs as a process with a log.
-    logbook: OnceLock<Arc<logbook::Logbook>>,
+    logbook: OnceLock<Arc<Logbook>>,
     has_failed_reload: AtomicBool,
     /// The findings of the regular examinations.
     confirmed: Mutex<checkup::Confirmed>,

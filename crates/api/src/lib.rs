@@ -39,10 +39,10 @@ use std::sync::Arc;
 
 use ::acl::{ForwardedToken, Secret};
 use ::agent::Agent;
-use ::agent::logbook::Logbook;
-use ::agent::telemetry::Telemetry;
 use cluster::Cluster;
 use net::connections::Connections;
+use observe::logbook::Logbook;
+use observe::telemetry::Telemetry;
 
 use crate::http::{Caller, Decides, Failure, Route, Routes};
 pub use crate::settings::{Build, GrpcPorts, Settings};

@@ -4,8 +4,6 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use agent::logbook::Logbook;
-use agent::telemetry::Telemetry;
 use agent::{Agent, Reloadable};
 use anyhow::Result;
 use api::http::Routes;
@@ -14,6 +12,8 @@ use cluster::Cluster;
 use cluster::rpc::RpcClient;
 use net::connections::Connections;
 use net::rpc::Pool;
+use observe::logbook::Logbook;
+use observe::telemetry::Telemetry;
 use server::Server;
 use tokio::io::DuplexStream;
 use tokio::sync::watch;

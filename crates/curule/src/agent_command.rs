@@ -6,14 +6,14 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use agent::Agent;
-use agent::logbook::{Level, Logbook};
-use agent::telemetry::Telemetry;
 use api::{Api, Hooks};
 use config::flags::FlagError;
 use config::runtime::Runtime;
 use config::{Flags, Loaded, debug_config};
 use go::flags::Fault;
 use net::blocking::Lane;
+use observe::logbook::{Level, Logbook};
+use observe::telemetry::Telemetry;
 use parking_lot::Mutex;
 use platform::signals::Signal;
 use tokio::time::{Instant, sleep_until};

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use agent::Agent;
 use agent::certificate_files::{self, Section};
-use agent::telemetry::HostMeter;
-use agent::telemetry::{CertificateMeter, ExpiryThresholds, Telemetry, record_version};
+use agent::telemetry::{CertificateMeter, ExpiryThresholds, record_version};
 use config::runtime::Runtime;
 use net::blocking::{CREDENTIALS, Lane};
 use net::tls::enrolled::{IssuedIdentity, Part};
+use observe::telemetry::{HostMeter, Telemetry};
 use tokio::task::JoinSet;
 
 use crate::COMPATIBLE_VERSION;

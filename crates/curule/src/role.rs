@@ -52,7 +52,7 @@ fn warn_without_certificate(runtime: &Runtime) {
 
 fn audit_log(runtime: &Runtime) -> Result<Option<Audit>, String> {
     let Some(written) = runtime.audit()? else { return Ok(None) };
-    let file = agent::logbook::FileConfig {
+    let file = observe::logbook::FileConfig {
         path: written.path,
         rotate_after: written.rotate_duration,
         rotate_bytes: written.rotate_bytes,

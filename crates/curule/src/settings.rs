@@ -8,7 +8,6 @@ use std::sync::atomic::AtomicUsize;
 use std::time::{Duration, SystemTime};
 
 use acl::DefaultPolicy;
-use agent::{logbook, telemetry};
 use api::http::SocketOwner;
 use cluster::rpc::RpcClient;
 use cluster::tokens::lookup::{DownPolicy, LookupSettings};
@@ -22,6 +21,7 @@ use net::rpc::{Dialer, Pool, PoolLimits};
 use net::tls;
 use net::tls::enrolled::IssuedIdentity;
 use net::tls::rpc::{Outgoing, Policy};
+use observe::{logbook, telemetry};
 use state::Limits;
 use state::catalog::Locality;
 use state::intention::DefaultIntention;

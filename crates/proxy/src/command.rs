@@ -1,10 +1,10 @@
 //! `connect proxy`: flags, start and shutdown.
 
-use agent::logbook::{self, Logbook};
-use agent::telemetry::Telemetry;
 use cli::client::{CLIENT, Client, Path, SERVER};
 use cli::{Command, CommandError, Exit, Invocation, Io};
 use go::flags::{Flag, Kind, Parsed};
+use observe::logbook::{self, Logbook};
+use observe::telemetry::Telemetry;
 use state::catalog::CONNECT_PROXY;
 
 use super::follow::Followed;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use agent::telemetry;
+use observe::telemetry;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use state::catalog::{CONNECT_PROXY, Proxy, Upstream};

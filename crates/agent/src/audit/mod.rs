@@ -15,13 +15,13 @@ use http::HeaderMap;
 use local::change::Change;
 use metrics::counter;
 use net::grpc::{Observer, Report};
+use observe::logbook::FileConfig;
+use observe::logbook::file::LogFile;
 use tokio::sync::mpsc;
 use tonic::Status;
 
 pub use self::recent::recent;
 use crate::Agent;
-use crate::logbook::FileConfig;
-use crate::logbook::file::LogFile;
 
 /// The events that one write takes.
 const BATCH_MAX: usize = 1024;

@@ -13,12 +13,12 @@ use doctor::Unchecked;
 use doctor::facts::{AgentFacts, Certificate, Peer, Process, ServerFacts, Token, Trouble};
 use futures_util::future::join_all;
 use net::tls::enrolled::IssuedIdentity;
+use observe::logbook::Logbook;
 use server::wall_clock;
 use state::Level;
 
 use super::Depth;
 use crate::certificate_files::CertificateFiles;
-use crate::logbook::Logbook;
 use crate::persist::Writer;
 use crate::{Agent, OwnTokens};
 

@@ -5,12 +5,12 @@
 use std::io::{self, Write as _};
 use std::time::Duration;
 
-use ::agent::profile::{self, Profile};
 use acl::Access;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use http::StatusCode;
 use http::header::CONTENT_DISPOSITION;
+use observe::profile::{self, Profile};
 use wire::http_api::PROFILE_SPAN_MAX;
 
 use crate::Api;

@@ -25,6 +25,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("platform", &["go"]),
     ("disk", &["platform", "replica", "state", "wire"]),
     ("net", &["platform", "go", "gossip", "wire"]),
+    ("observe", &["platform", "go", "net", "wire"]),
     ("discover", &["platform", "net", "wire"]),
     ("backup", &["platform", "go", "discover", "net", "replica", "state", "wire"]),
     ("server", &["platform", "go", "acl", "bridge", "disk", "net", "replica", "state", "wire"]),
@@ -38,8 +39,8 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (
         "agent",
         &[
-            "platform", "go", "acl", "answers", "ca", "cluster", "discover", "doctor", "filter", "gossip", "local",
-            "net", "server", "state", "wire",
+            "platform", "go", "acl", "answers", "ca", "cluster", "discover", "doctor", "gossip", "local", "net",
+            "observe", "server", "state", "wire",
         ],
     ),
     // Interfaces.
@@ -47,8 +48,8 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (
         "api",
         &[
-            "platform", "go", "acl", "ca", "agent", "cluster", "filter", "hcl", "local", "net", "server", "state",
-            "ui", "wire", "xds",
+            "platform", "go", "acl", "ca", "agent", "cluster", "filter", "hcl", "local", "net", "observe", "server",
+            "state", "ui", "wire", "xds",
         ],
     ),
     // A client of the HTTP API. It compiles beside `server` and `agent`.
@@ -66,7 +67,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "xds",
         ],
     ),
-    ("proxy", &["platform", "go", "acl", "agent", "ca", "cli", "net", "state"]),
+    ("proxy", &["platform", "go", "acl", "ca", "cli", "net", "observe", "state"]),
     ("dns", &["platform", "acl", "agent", "cluster", "net", "server", "state", "wire"]),
     ("ads", &["acl", "agent", "cluster", "net", "server", "state", "wire", "xds"]),
     // Assembly.
@@ -75,14 +76,30 @@ const MAY_USE: &[(&str, &[&str])] = &[
         "curule",
         &[
             "platform", "go", "acl", "ads", "ca", "agent", "api", "backup", "cli", "cluster", "config", "discover",
-            "dns", "gossip", "local", "migrate", "net", "proxy", "server", "state", "wire", "xds",
+            "dns", "gossip", "local", "migrate", "net", "observe", "proxy", "server", "state", "wire", "xds",
         ],
     ),
 ];
 
 /// The crates for tests and measurements. Crates that ship may use them only in their tests.
 pub(crate) const TEST_CRATES: &[(&str, &[&str])] = &[
-    ("bench", &["acl", "agent", "api", "cluster", "conformance", "gossip", "net", "server", "state", "wire", "xds"]),
+    (
+        "bench",
+        &[
+            "acl",
+            "agent",
+            "api",
+            "cluster",
+            "conformance",
+            "gossip",
+            "net",
+            "observe",
+            "server",
+            "state",
+            "wire",
+            "xds",
+        ],
+    ),
     // It uses no crate of ours, so that it tests Consul in the same way.
     ("conformance", &[]),
     (

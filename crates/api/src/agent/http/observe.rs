@@ -7,10 +7,10 @@ use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use ::agent::Agent;
-use ::agent::logbook;
 use acl::{Access, Secret};
 use bytes::Bytes;
 use net::blocking::Lane;
+use observe::logbook;
 use platform::host::Host;
 use tokio::sync::mpsc;
 

@@ -10,7 +10,7 @@ use std::borrow::Cow;
 use super::Level;
 
 /// Our module paths, and Consul's names for the same parts.
-const MODULES: [(&str, &str); 26] = [
+const MODULES: [(&str, &str); 27] = [
     ("server::turn", "agent.server.raft"),
     ("server::raft", "agent.server.raft"),
     ("server::autopilot", "agent.server.autopilot"),
@@ -35,6 +35,7 @@ const MODULES: [(&str, &str); 26] = [
     ("agent::sync", "agent.anti_entropy"),
     ("agent::anti_entropy", "agent.anti_entropy"),
     ("agent", "agent"),
+    ("observe", "agent"),
     ("config", "agent"),
     ("curule", "agent"),
 ];
@@ -76,6 +77,7 @@ mod tests {
             ("server::turn", "agent.server.raft"),
             ("server::watch", "agent.server"),
             ("agent::check::ttl", "agent"),
+            (module_path!(), "agent"),
             ("agent.leader", "agent.leader"),
             ("serverless", "agent.serverless"),
             ("h2::codec", "agent.h2.codec"),

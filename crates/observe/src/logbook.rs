@@ -8,7 +8,7 @@
 //! slow one loses lines (which are counted), and delays neither the agent nor the others.
 //! Not here: fields of spans (call sites say what a line needs); HTTP (`api`).
 
-pub(crate) mod file;
+pub mod file;
 mod line;
 mod module;
 mod outlet;
@@ -249,7 +249,7 @@ impl Logbook {
     }
 
     /// The destinations that take no lines now.
-    pub(crate) fn blocked(&self) -> Vec<&'static str> {
+    pub fn blocked(&self) -> Vec<&'static str> {
         let others = self.file.iter().chain(self.syslog.iter().map(|(_, outlet)| outlet));
         others.chain([&self.terminal]).filter_map(Outlet::name_if_blocked).collect()
     }

@@ -27,7 +27,7 @@ const RETRY: Duration = Duration::from_secs(60);
 const DIGITS: usize = 19;
 
 #[derive(Debug)]
-pub(crate) struct LogFile {
+pub struct LogFile {
     directory: PathBuf,
     name: String,
     rotate_after: Duration,
@@ -43,7 +43,7 @@ pub(crate) struct LogFile {
 }
 
 impl LogFile {
-    pub(crate) fn open(config: FileConfig) -> io::Result<LogFile> {
+    pub fn open(config: FileConfig) -> io::Result<LogFile> {
         let text = config.path.to_string_lossy().into_owned();
         let (directory, name) = text.split_at(text.rfind(std::path::is_separator).map_or(0, |last| last + 1));
         let name = if name.is_empty() { DEFAULT_NAME } else { name }.to_owned();
@@ -73,7 +73,7 @@ impl LogFile {
     }
 
     /// Writes to the file that has the configured name now. Another program may have moved or deleted the open one.
-    pub(crate) fn append(&mut self, line: &[u8]) -> io::Result<()> {
+    pub fn append(&mut self, line: &[u8]) -> io::Result<()> {
         if let Err(error) = self.follow_name() {
             // A file that was only moved can still be read.
             if files::link_count(&self.file)? == 0 {
@@ -103,7 +103,7 @@ impl LogFile {
     }
 
     /// Returns whether it has rotated the file. After an error, the file is still written to.
-    pub(crate) fn rotate_if_due(&mut self, now: SystemTime) -> io::Result<bool> {
+    pub fn rotate_if_due(&mut self, now: SystemTime) -> io::Result<bool> {
         // The clock may have gone back.
         self.created = self.created.min(now);
         let is_due = |log: &Self| {
