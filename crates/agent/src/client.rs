@@ -17,14 +17,13 @@ use tokio::time::Instant;
 
 use crate::Agent;
 use crate::allegiance::{Followed, Saved};
+use crate::pool::probe::{PROBE_INTERVAL, has_stopped};
 use crate::server_versions::advertised;
 
 /// The member list is read this often, even without a change notification.
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// A restarted agent may hear of the other side first. For this long, it returns to the side that it has saved.
 const STARTING: Duration = Duration::from_secs(10);
-/// While there are two sides, an agent checks this often that its own has a running server.
-pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// A side that has served beside another gets its agents back if it returns within this time.
 const HOME_PATIENCE: Duration = Duration::from_secs(300);
 /// How long a new agent that knows one server waits for the other addresses of `retry_join`.
@@ -206,12 +205,6 @@ impl Agent {
             }
         }
     }
-}
-
-/// After a recovery, gossip takes many seconds to give up the lost servers. Only a refused connection shows sooner that
-/// a server has stopped: silence does not.
-pub(crate) async fn has_stopped(server: SocketAddr) -> bool {
-    net::dial::tcp(&server.to_string(), Some(PROBE_INTERVAL)).await.is_err_and(|error| error.is_refused())
 }
 
 /// Not a warning: a cluster that grows from one voter has two sides for a moment.

@@ -197,6 +197,16 @@ impl Agent {
         tokio::spawn(self.clone().run_external_checks());
     }
 
+    /// Leaves the cluster. A server hands over its leadership first.
+    pub async fn leave(&self) {
+        self.leave_servers().await;
+        self.tell_owner(local::owner::Input::StopSync).await;
+
+        if self.leave_pools().await {
+            self.await_removal().await;
+        }
+    }
+
     /// Stops all tasks, and syncs the files. Registrations stay in the catalog.
     pub async fn stop(&self) {
         self.shared.stop.send_replace(true);

@@ -14,11 +14,10 @@ use gossip::serf::consul;
 use gossip::serf::member::{Member, MemberStatus};
 use server::leader::{self, Admission, ServerMember, Status};
 use server::{ClusterView, Server};
-use state::Level;
 use tokio::task::JoinSet;
 
 use crate::absent::Absent;
-use crate::server_versions::runs_consul;
+use crate::server_versions::{runs_consul, supported_level};
 
 /// Retry interval for a server that is not yet allowed to join.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
@@ -122,12 +121,6 @@ impl Reporter {
 pub(crate) fn own_servers(members: &[Member], is_migrating: bool) -> impl Iterator<Item = consul::Server> {
     let alive = members.iter().filter(|member| member.status == MemberStatus::Alive);
     alive.filter(move |member| !(is_migrating && runs_consul(member))).filter_map(consul::any_server)
-}
-
-/// The releases of levels 1 and 2 have no tag for it. They claim different versions of Consul.
-pub(crate) fn supported_level(member: &Member, server: &consul::Server) -> Level {
-    let untagged = if server.build >= consul::Version([2, 1, 0]) { Level::MESH } else { Level::FIRST };
-    member.tag(consul::CURULE_LEVEL_TAG).parse().map_or(untagged, Level)
 }
 
 fn failed(name: &str, address: IpAddr) -> leader::Member {

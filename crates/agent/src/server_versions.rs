@@ -3,8 +3,7 @@
 use cluster::rpc::versions::{Advertised, Version};
 use gossip::serf::consul;
 use gossip::serf::member::{Member, MemberStatus};
-
-use crate::membership::supported_level;
+use state::Level;
 
 /// The `build` tag of Curule's first release. Releases of Consul have a commit after the colon.
 const FIRST_CURULE_BUILD: &str = "1.22.0:";
@@ -37,4 +36,10 @@ pub(crate) fn advertised(member: &Member) -> Option<Advertised> {
         has_acls: member.tag("acls") != "0",
         offers_reuse: member.tag(consul::CURULE_REUSE_TAG) == "1",
     })
+}
+
+/// The releases of levels 1 and 2 have no tag for it. They claim different versions of Consul.
+pub(crate) fn supported_level(member: &Member, server: &consul::Server) -> Level {
+    let untagged = if server.build >= consul::Version([2, 1, 0]) { Level::MESH } else { Level::FIRST };
+    member.tag(consul::CURULE_LEVEL_TAG).parse().map_or(untagged, Level)
 }

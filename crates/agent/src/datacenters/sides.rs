@@ -11,7 +11,7 @@ use gossip::serf::member::{Member, MemberStatus};
 use tokio::time::sleep;
 
 use crate::Agent;
-use crate::client::{PROBE_INTERVAL, has_stopped};
+use crate::pool::probe::{PROBE_INTERVAL, has_stopped};
 
 impl Agent {
     /// The servers to use, by datacenter.

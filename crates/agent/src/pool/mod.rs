@@ -10,6 +10,7 @@ mod gateways;
 mod join;
 mod keys;
 mod member;
+pub(crate) mod probe;
 mod record;
 mod rejoin;
 mod tags;
@@ -416,18 +417,16 @@ impl Agent {
         }
     }
 
-    /// Leaves all pools.
-    pub async fn leave(&self) {
-        self.leave_servers().await;
-        self.tell_owner(local::owner::Input::StopSync).await;
-        let Some(pools) = self.shared.pools.get() else { return };
+    /// Leaves all pools. Returns `false` if gossip has not started.
+    pub(crate) async fn leave_pools(&self) -> bool {
+        let Some(pools) = self.shared.pools.get() else { return false };
         let wan = async {
             if let Some(wan) = &pools.wan {
                 wan.leave().await;
             }
         };
         tokio::join!(wan, pools.lan.leave());
-        self.await_removal().await;
+        true
     }
 
     /// Stops gossip without notifying the other members.

@@ -1,0 +1,13 @@
+//! Finds out sooner than gossip that a server has stopped.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+/// While there are two sides, an agent checks this often that its own has a running server.
+pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// After a recovery, gossip takes many seconds to give up the lost servers. Only a refused connection shows sooner that
+/// a server has stopped: silence does not.
+pub(crate) async fn has_stopped(server: SocketAddr) -> bool {
+    net::dial::tcp(&server.to_string(), Some(PROBE_INTERVAL)).await.is_err_and(|error| error.is_refused())
+}
