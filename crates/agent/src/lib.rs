@@ -1,45 +1,16 @@
 //! The agent, which runs on every node. It stores the services and checks registered with it, runs the checks, and
 //! keeps the catalog in sync.
 //!
-//! Not here: the rules for services and checks (`local`). `owner.rs` runs them.
+//! Not here: the rules for services and checks (`local`). `registrations/owner.rs` runs them.
 
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests may block"))]
 
-mod absent;
-mod allegiance;
-pub mod audit;
-mod ca;
-mod central;
-pub mod certificate_files;
-pub mod check;
-mod checkup;
-mod client;
-mod coordinates;
-mod datacenters;
-mod deregistration;
-pub mod enrollment;
-mod events;
-pub mod exec;
-pub mod file_names;
-mod following;
-pub mod member;
-mod membership;
-mod migration;
-mod operator;
-mod outage;
-mod outputs;
-mod owner;
-pub mod persist;
+pub mod features;
+pub mod node;
 mod pool;
-mod rpc_methods;
-mod server_versions;
-mod servers;
-mod settings;
-pub mod streams;
-mod sync;
-pub mod telemetry;
-mod tokens;
-mod unsynced;
+pub mod registrations;
+mod role;
+pub mod trust;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicBool;
@@ -59,17 +30,21 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 
-pub use crate::ca::{LeafRequest, LeafSubject, Watched};
-pub use crate::datacenters::DatacenterMap;
-pub use crate::outage::OutageSettings;
+pub use crate::features::outage::OutageSettings;
+pub use crate::node::settings::{Reloadable, Settings};
+pub use crate::node::tokens::{OwnToken, OwnTokens};
+pub use crate::pool::datacenters::DatacenterMap;
 pub use crate::pool::{GossipSettings, JoinSettings, KeyringOperation, KeyringResponse, Member, PoolSettings};
-pub use crate::settings::{Reloadable, Settings};
-pub use crate::tokens::{OwnToken, OwnTokens};
+pub use crate::trust::ca::{LeafRequest, LeafSubject, Watched};
 
-use crate::check::running::Runners;
-use crate::events::Events;
-use crate::persist::Writer;
+use crate::features::events::Events;
+use crate::features::{checkup, outage, streams};
+use crate::node::persist::Writer;
+use crate::node::tokens;
 use crate::pool::Pools;
+use crate::registrations::check::running::Runners;
+use crate::registrations::{central, outputs, owner, sync, unsynced};
+use crate::trust::{ca, member};
 
 /// How long a stopping agent waits until its files are synced. The journal has what is left.
 const CLOSE_WAIT: Duration = Duration::from_secs(3);

@@ -4,7 +4,7 @@
 //! No error contains a private key.
 //!
 //! Not here: what is stored (`state::ca`), authorization of requests (`state::ca::admit`), key generation and Vault
-//! (`cluster::features::ca`), the cache of leaf certificates (`agent::ca`).
+//! (`cluster::features::ca`), the cache of leaf certificates (`agent::trust::ca`).
 
 mod certificate;
 mod csr;

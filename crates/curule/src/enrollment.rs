@@ -2,8 +2,8 @@
 
 use acl::Secret;
 use agent::Agent;
-use agent::enrollment::message::{Acl, Config, Encryption, Gossip, Tls};
-use agent::enrollment::{Credential, Enrollment, EnrollmentSettings, Registrar};
+use agent::trust::enrollment::message::{Acl, Config, Encryption, Gossip, Tls};
+use agent::trust::enrollment::{Credential, Enrollment, EnrollmentSettings, Registrar};
 use ca::Names;
 use cluster::tokens::auth_method::Introductions;
 use config::sources::Source;

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::time::Duration;
 
-use agent::exec::{EVENT, JOB_KEY, Job, Notice, Progress};
+use agent::features::exec::{EVENT, JOB_KEY, Job, Notice, Progress};
 use cli::client::{CLIENT, Client, Failure, Path, Request, SERVER};
 use cli::event::{FILTERS, Filters};
 use cli::lock::Session;

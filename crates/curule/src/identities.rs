@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use agent::enrollment::Enrollment;
-use agent::member::{Membership, Stored};
+use agent::trust::enrollment::Enrollment;
+use agent::trust::member::{Membership, Stored};
 use config::runtime::Runtime;
 use net::grpc::server::Acceptors;
 use net::tls::enrolled::{IssuedIdentity, MeshRoots, Part};

@@ -57,7 +57,7 @@ pub(crate) fn keep_writing(runtime: &Runtime, node_id: &str) {
             crate::node_id::restore(dir, &node_id)?;
         }
         if is_gone || round.is_multiple_of(LOOKS_PER_WRITE) {
-            agent::persist::write_private(&path, json!({ FIELD: now_s() }).to_string().as_bytes())?;
+            agent::node::persist::write_private(&path, json!({ FIELD: now_s() }).to_string().as_bytes())?;
         }
         io::Result::Ok(())
     };

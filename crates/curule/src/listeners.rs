@@ -140,7 +140,9 @@ pub(crate) fn dns_sources(runtime: &Runtime, role: &Role) -> Result<dns::Sources
         authorizer: Arc::new(move || agent.dns_authorizer()),
         await_new_token: Arc::new(move |token| {
             let member = member.clone();
-            Box::pin(async move { member.await_new_default_token(&token).await == agent::member::NewToken::InUse })
+            Box::pin(
+                async move { member.await_new_default_token(&token).await == agent::trust::member::NewToken::InUse },
+            )
         }),
         settings: Arc::new(ArcSwap::from_pointee(settings::dns(runtime)?)),
     })

@@ -4,8 +4,8 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use agent::Agent;
-use agent::certificate_files::{self, Section};
-use agent::telemetry::{CertificateMeter, ExpiryThresholds, record_version};
+use agent::features::telemetry::{CertificateMeter, ExpiryThresholds, record_version};
+use agent::trust::certificate_files::{self, Section};
 use config::runtime::Runtime;
 use net::blocking::{CREDENTIALS, Lane};
 use net::tls::enrolled::{IssuedIdentity, Part};

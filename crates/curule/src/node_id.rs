@@ -30,7 +30,7 @@ pub(crate) fn determine(configured: &str, data_dir: Option<&Path>, fresh: fn() -
         |what: &str, error: &io::Error| io::Error::other(format!("{what} {}: {}", path.display(), go::reason(error)));
     if !configured.is_empty() {
         let id = configured.to_lowercase();
-        agent::persist::write_private(&path, id.as_bytes()).map_err(|error| fault("write", &error))?;
+        agent::node::persist::write_private(&path, id.as_bytes()).map_err(|error| fault("write", &error))?;
         return Ok(id);
     }
     match fs::read_to_string(&path) {
@@ -38,7 +38,7 @@ pub(crate) fn determine(configured: &str, data_dir: Option<&Path>, fresh: fn() -
         Ok(_) => Err(io::Error::other(format!("{} holds no node id; remove it to get a new one", path.display()))),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let id = fresh();
-            agent::persist::write_private(&path, id.as_bytes()).map_err(|error| fault("write", &error))?;
+            agent::node::persist::write_private(&path, id.as_bytes()).map_err(|error| fault("write", &error))?;
             Ok(id)
         }
         Err(error) => Err(fault("open", &error)),
@@ -48,7 +48,7 @@ pub(crate) fn determine(configured: &str, data_dir: Option<&Path>, fresh: fn() -
 /// Writes the file again if it is gone.
 pub(crate) fn restore(data_dir: &Path, id: &str) -> io::Result<()> {
     let path = data_dir.join("node-id");
-    if path.exists() { Ok(()) } else { agent::persist::write_private(&path, id.as_bytes()) }
+    if path.exists() { Ok(()) } else { agent::node::persist::write_private(&path, id.as_bytes()) }
 }
 
 /// An ID that is always the same on this machine, and the same as Consul's (`disable_host_node_id = false`).

@@ -60,7 +60,7 @@ fn audit_log(runtime: &Runtime) -> Result<Option<Audit>, String> {
         mode: written.mode,
     };
     let settings = audit::Settings { is_enforced: written.is_enforced, has_rpc: written.has_rpc };
-    agent::audit::start(file, settings).map(Some).map_err(|error| format!("audit log: {error}"))
+    agent::node::audit::start(file, settings).map(Some).map_err(|error| format!("audit log: {error}"))
 }
 
 impl Role {

@@ -210,8 +210,8 @@ fn node_meta(runtime: &Runtime) -> BTreeMap<String, String> {
     meta.insert("consul-version".to_owned(), COMPATIBLE_VERSION.to_owned());
 
     let port = runtime.addresses.serf_lan_advertise.port();
-    if runtime.is_managed() && !runtime.server && port != agent::member::DEFAULT_GOSSIP_PORT {
-        meta.insert(agent::member::GOSSIP_PORT_KEY.to_owned(), port.to_string());
+    if runtime.is_managed() && !runtime.server && port != agent::trust::member::DEFAULT_GOSSIP_PORT {
+        meta.insert(agent::trust::member::GOSSIP_PORT_KEY.to_owned(), port.to_string());
     }
     meta
 }

@@ -3,7 +3,7 @@
 //! Invariants: a healthy cluster has no findings. A fact that is missing never counts as healthy: it is listed as
 //! unchecked.
 //!
-//! Not here: collecting the facts and applying ACLs to them (`agent::checkup`).
+//! Not here: collecting the facts and applying ACLs to them (`agent::features::checkup`).
 //!
 //! A new finding is a row in `kinds.rs`, a rule in `rules/`, and a row in docs/operate/doctor.md.
 

@@ -1,6 +1,6 @@
 //! The metrics of a server. This file has the gauges that are set at intervals.
 //!
-//! Not here: the size of the state (`agent::telemetry`), and the log on disk (`disk`).
+//! Not here: the size of the state (`agent::features::telemetry`), and the log on disk (`disk`).
 
 mod log_age;
 mod messages;

@@ -27,8 +27,8 @@ const WITH_ERRORS_OF_LINUX: [&str; 6] = [
 
 /// Under QEMU, a program cannot start itself, and does not learn why another one has not started.
 const BEYOND_QEMU: [&str; 5] = [
-    "check::os_service::tests::a_machine_without_systemd_says_so",
-    "check::script::tests::spawn_errors_are_reported",
+    "registrations::check::os_service::tests::a_machine_without_systemd_says_so",
+    "registrations::check::script::tests::spawn_errors_are_reported",
     "logbook::tests::a_panic_is_reported_after_the_queued_lines",
     "lock::tests::the_child_exit_status_is_reported",
     "watch::tests::a_program_runs_on_every_change_until_it_fails",

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::GossipSettings;
 use super::member::{Pool, name_of};
-use crate::persist::write_private;
+use crate::node::persist::write_private;
 
 /// An operation on the keyring. Keys are in base64.
 #[derive(Clone, PartialEq, Eq)]

@@ -6,13 +6,18 @@
 //! Invariants: reading the member list never blocks, and every member event updates it. A keyring change is written to
 //! its file before it is acknowledged.
 
+pub(crate) mod allegiance;
+mod coordinates;
+pub(crate) mod datacenters;
 mod gateways;
 mod join;
 mod keys;
 mod member;
+mod migration;
 pub(crate) mod probe;
 mod record;
 mod rejoin;
+pub(crate) mod server_versions;
 mod tags;
 
 use std::collections::BTreeMap;
@@ -31,14 +36,14 @@ use net::gateways::Gateways;
 use state::coordinate::Coord;
 use tokio::sync::{Notify, mpsc, watch};
 
+use self::allegiance::Saved;
 pub(crate) use self::join::resolve_servers;
 pub use self::keys::{KeyringOperation, KeyringResponse};
 pub(crate) use self::member::DirectPacket;
 use self::member::Pool;
+use self::migration::appearance;
 use self::tags::{adjusted, identity_of, set_identity, set_side};
 use crate::Agent;
-use crate::allegiance::Saved;
-use crate::migration::appearance;
 
 /// Maximum number of queued member and user events.
 const EVENTS_MAX: usize = 4096;

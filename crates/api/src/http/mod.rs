@@ -36,7 +36,7 @@ use std::net::SocketAddr;
 use std::ops::ControlFlow;
 use std::time::Instant;
 
-use agent::member::NewToken;
+use agent::trust::member::NewToken;
 use cluster::rpc::audit::Protocol;
 use futures_util::future::BoxFuture;
 use http::header::{self, HeaderName, HeaderValue};

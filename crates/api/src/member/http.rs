@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use agent::member::UNSAVED_TAG;
+use agent::trust::member::UNSAVED_TAG;
 use cluster::features::member::{ClusterStatus, Expel, Invite, Revoke, Rotate};
 use serde::de::DeserializeOwned;
 

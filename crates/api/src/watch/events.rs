@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use acl::Secret;
 use agent::Agent;
-use agent::streams::{HEARTBEAT, Subscription};
+use agent::features::streams::{HEARTBEAT, Subscription};
 use bytes::Bytes;
 use cluster::Error;
 use futures_util::future::OptionFuture;

@@ -1,6 +1,6 @@
 //! `/v1/watch`: parses the request and starts the stream.
 
-use agent::streams::Origin;
+use agent::features::streams::Origin;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName};
 use percent_encoding::percent_decode_str;
 

@@ -6,7 +6,7 @@
 //! Invariants: gossip carries no token and no authority; only the leader can say what a ticket means. An order is taken
 //! once, and ends with its call. So it never removes a service that is registered again later.
 //!
-//! Not here: the gossip event and the removal (`agent::deregistration`).
+//! Not here: the gossip event and the removal (`agent::registrations::deregistration`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

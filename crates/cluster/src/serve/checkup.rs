@@ -2,7 +2,7 @@
 //!
 //! Invariants: nothing here writes, or waits for longer than [`WAIT`]. The callers of [`Prober`] set its time limit.
 //!
-//! Not here: the rules (`doctor`), and putting the facts together (`agent::checkup`).
+//! Not here: the rules (`doctor`), and putting the facts together (`agent::features::checkup`).
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The methods that an agent may call before it has a certificate. `agent::enrollment` answers Consul's two.
+//! The methods that an agent may call before it has a certificate. `agent::trust::enrollment` answers Consul's two.
 //!
 //! Invariants: such a caller reaches no other method and no other datacenter.
 

@@ -11,7 +11,7 @@ use std::io::{self, Write as _};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use agent::member::{Files, Stored, gossip_address};
+use agent::trust::member::{Files, Stored, gossip_address};
 use cli::{Command, Exit, Invocation};
 use cluster::features::member::{new_gossip_key, new_key, new_token_ids};
 use go::flags::{Flag, Kind};

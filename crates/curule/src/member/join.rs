@@ -34,7 +34,7 @@ fn join(invocation: &mut Invocation<'_>, ticket: &Ticket) -> Result<(), String> 
 
     let host = super::host(&place.runtime, &place.node_id, None);
     let former = place.files().stored()?.map(|stored| stored.grant);
-    let grant = block_on(agent::member::join(&host, ticket, || place.claim()))?.grant;
+    let grant = block_on(agent::trust::member::join(&host, ticket, || place.claim()))?.grant;
     require_same_host(ticket, &grant)?;
     super::check(&place.runtime, &place.node_id, &grant)?;
 

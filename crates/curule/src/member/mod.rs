@@ -7,7 +7,7 @@ mod place;
 use std::path::Path;
 use std::time::Duration;
 
-use agent::member::{Files, Host, Membership, Stored};
+use agent::trust::member::{Files, Host, Membership, Stored};
 use cli::Command;
 use cluster::Backoff;
 use config::sources::Source;
@@ -129,7 +129,7 @@ async fn read_invitation(runtime: &Runtime) -> Result<Option<Ticket>, String> {
 async fn join_patiently(host: &Host, ticket: &Ticket) -> Stored {
     let mut failures = 0;
     loop {
-        match agent::member::join(host, ticket, || Ok(())).await {
+        match agent::trust::member::join(host, ticket, || Ok(())).await {
             Ok(stored) => {
                 for policy in &stored.grant.deleted_policies {
                     tracing::warn!(target: "agent.cluster", policy, "the invitation names a deleted policy");

@@ -12,7 +12,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use agent::member::Files;
+use agent::trust::member::Files;
 use cli::Invocation;
 use config::sources::Source;
 use config::{Flags, Format, Host, Runtime, Sources};

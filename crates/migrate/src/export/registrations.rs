@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use agent::file_names::FileNames;
-use agent::persist::{remove_journal, require_current_files, write_private};
+use agent::node::file_names::FileNames;
+use agent::node::persist::{remove_journal, require_current_files, write_private};
 use serde_json::Value;
 
 use super::{Release, values_at};

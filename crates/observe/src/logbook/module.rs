@@ -32,7 +32,7 @@ const MODULES: [(&str, &str); 27] = [
     ("dns", "agent.dns"),
     ("api::prepared_query", "agent.http.prepared_query"),
     ("api", "agent.http"),
-    ("agent::sync", "agent.anti_entropy"),
+    ("agent::registrations::sync", "agent.anti_entropy"),
     ("agent::anti_entropy", "agent.anti_entropy"),
     ("agent", "agent"),
     ("observe", "agent"),
@@ -76,7 +76,7 @@ mod tests {
         for (target, expected) in [
             ("server::turn", "agent.server.raft"),
             ("server::watch", "agent.server"),
-            ("agent::check::ttl", "agent"),
+            ("agent::registrations::check::ttl", "agent"),
             (module_path!(), "agent"),
             ("agent.leader", "agent.leader"),
             ("serverless", "agent.serverless"),

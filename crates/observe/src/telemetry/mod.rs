@@ -8,7 +8,7 @@
 //!
 //! Invariants: recording reads no clock and takes no lock that is held longer than a few additions; intervals start at
 //! multiples of ten seconds; the number of series, intervals and waiting stream items is bounded.
-//! Not here: HTTP (`api`), and the gauges that read the agent (`agent::telemetry`).
+//! Not here: HTTP (`api`), and the gauges that read the agent (`agent::features::telemetry`).
 
 mod aggregate;
 mod declared;

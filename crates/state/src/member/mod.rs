@@ -5,7 +5,7 @@
 //! - One log entry spends an invitation, lists the host and creates its tokens.
 //! - A restore keeps the current members, keys and invitations.
 //!
-//! Not here: making keys, and the calls of agents (`cluster::features::member`, `agent::member`).
+//! Not here: making keys, and the calls of agents (`cluster::features::member`, `agent::trust::member`).
 
 mod admission;
 mod authority;

@@ -31,7 +31,7 @@ async fn recent(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, 
     let search = req.param("search").unwrap_or_default().to_owned();
     static LANE: LazyLock<Lane> = LazyLock::new(|| Lane::new(2));
     #[expect(clippy::disallowed_methods, reason = "runs in a lane")]
-    let events = LANE.run(move || ::agent::audit::recent(&path, &search, limit)).await;
+    let events = LANE.run(move || ::agent::node::audit::recent(&path, &search, limit)).await;
     Ok(Reply::json(
         &events.map_err(|error| Failure::internal(format!("failed to read the audit log: {}", go::reason(&error))))?,
     ))

@@ -1,6 +1,6 @@
 //! The servers' side of a managed cluster: it enrolls hosts, runs the operator's commands, and does the leader's duties.
 //!
-//! Not here: the rules (`state::member`), and the hosts' side (`agent::member`).
+//! Not here: the rules (`state::member`), and the hosts' side (`agent::trust::member`).
 
 mod duties;
 mod enroll;

@@ -5,7 +5,7 @@
 //! - An event has names, but no secret, no value and no text of an error.
 //! - If delivery is enforced, a request runs only after its first event was written. Only monitoring is exempt.
 //!
-//! Not here: the file (`agent::audit`).
+//! Not here: the file (`agent::node::audit`).
 
 pub(crate) mod call;
 mod event;

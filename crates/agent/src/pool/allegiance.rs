@@ -1,0 +1,103 @@
+//! Saves the cluster, the side and the servers that a client agent follows, and announces the cluster's ID.
+//!
+//! Invariants: the choice of servers never waits for the disk.
+//!
+//! Not here: the rules (`gossip::serf::identity`).
+
+#![expect(clippy::disallowed_methods, reason = "runs in the lane of the data directory")]
+
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use gossip::serf::identity::Allegiance;
+use net::blocking::DATA_DIRECTORY;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use crate::Agent;
+use crate::node::persist::write_private;
+
+const FILE: &str = "serf/cluster.json";
+const SAVE_RETRY: Duration = Duration::from_secs(10);
+/// All agents learn a new ID at once. They spread their announcements, so that the pool gets about 20 a second.
+const SPREAD_PER_MEMBER: Duration = Duration::from_millis(50);
+
+/// What a client agent follows now.
+#[derive(Debug)]
+pub(crate) struct Followed {
+    pub saved: Saved,
+    /// The size of the pool before this change. An agent that has just joined was alone, and announces the ID at once.
+    pub members_before: usize,
+}
+
+impl Followed {
+    /// Returns whether anything has changed. Without live servers, the last ones stay.
+    pub(crate) fn update(&mut self, allegiance: Allegiance, servers: Vec<SocketAddr>, members_before: usize) -> bool {
+        let has_new_allegiance = allegiance != self.saved.allegiance;
+        if has_new_allegiance {
+            self.saved.allegiance = allegiance;
+            self.members_before = members_before;
+        }
+
+        let has_new_servers = !servers.is_empty() && servers != self.saved.servers;
+        if has_new_servers {
+            self.saved.servers = servers;
+        }
+        has_new_allegiance || has_new_servers
+    }
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Saved {
+    #[serde(flatten)]
+    pub allegiance: Allegiance,
+    /// The gossip addresses of the servers that were alive last.
+    #[serde(default)]
+    pub servers: Vec<SocketAddr>,
+}
+
+impl Agent {
+    /// A missing or damaged file counts as no memory.
+    pub(crate) async fn load_allegiance(&self) -> Saved {
+        let Some(path) = self.allegiance_file() else { return Saved::default() };
+        let file = DATA_DIRECTORY.run(move || std::fs::read(path)).await;
+
+        file.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)).unwrap_or_else(|error| {
+            if error.kind() != ErrorKind::NotFound {
+                tracing::warn!(target: "agent", file = FILE, %error, "failed to read the ID of the cluster");
+            }
+            Saved::default()
+        })
+    }
+
+    pub(crate) async fn keep_allegiance_saved(&self, mut followed: watch::Receiver<Followed>) {
+        while followed.changed().await.is_ok() {
+            let Some(path) = self.allegiance_file() else { continue };
+            let file = serde_json::to_vec(&followed.borrow_and_update().saved).expect("addresses are serializable");
+
+            if let Err(error) = DATA_DIRECTORY.run(move || write_private(&path, &file)).await {
+                tracing::warn!(target: "agent", file = FILE, %error, "failed to save the ID of the cluster");
+                sleep(SAVE_RETRY).await;
+                followed.mark_changed();
+            }
+        }
+    }
+
+    pub(crate) async fn keep_cluster_announced(&self, mut followed: watch::Receiver<Followed>) {
+        let mut announced = self.saved_allegiance().cluster;
+        while followed.wait_for(|followed| followed.saved.allegiance.cluster != announced).await.is_ok() {
+            let others = followed.borrow().members_before.saturating_sub(1);
+            sleep(SPREAD_PER_MEMBER.mul_f64(others as f64 * rand::random::<f64>())).await;
+
+            announced = followed.borrow().saved.allegiance.cluster;
+            self.gossip_cluster(announced).await;
+        }
+    }
+
+    fn allegiance_file(&self) -> Option<PathBuf> {
+        Some(self.settings().data_dir.as_ref()?.join(FILE))
+    }
+}
