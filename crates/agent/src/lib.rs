@@ -1,6 +1,9 @@
 //! The agent, which runs on every node. It stores the services and checks registered with it, runs the checks, and
 //! keeps the catalog in sync.
 //!
+//! Each folder uses only those before it: `node`, `pool`, `trust`, `registrations`, `role`, `features`. ARCHITECTURE.md
+//! has the two exceptions.
+//!
 //! Not here: the rules for services and checks (`local`). `registrations/owner.rs` runs them.
 
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests may block"))]
