@@ -5,11 +5,12 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 
+use crate::launcher::Process;
 use crate::load::{Connection, request};
 use crate::subject::binary;
 
@@ -26,7 +27,7 @@ pub(crate) type Row = (String, String, String);
 
 /// Server processes, killed on drop.
 pub(crate) struct Servers {
-    pub children: Vec<Child>,
+    pub children: Vec<Process>,
     pub addresses: Vec<SocketAddr>,
     pub dir: tempfile::TempDir,
 }
@@ -42,15 +43,6 @@ impl Servers {
     }
 }
 
-impl Drop for Servers {
-    fn drop(&mut self) {
-        for child in &mut self.children {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
-    }
-}
-
 pub(crate) fn here() -> Result<tempfile::TempDir> {
     // Not under /tmp, which may be a tmpfs.
     Ok(tempfile::Builder::new().prefix("bench-cluster-").tempdir_in(".")?)
@@ -62,7 +54,7 @@ pub(crate) fn host(at: usize) -> String {
 }
 
 /// Starts one of our servers.
-pub(crate) fn start(dir: &Path, at: usize, flags: &[&str]) -> Result<Child> {
+pub(crate) fn start(dir: &Path, at: usize, flags: &[&str]) -> Result<Process> {
     let mut command = Command::new(binary()?);
     command
         .args(["agent", "-server", "-log-level=error", "-retry-interval=1s"])
@@ -70,9 +62,8 @@ pub(crate) fn start(dir: &Path, at: usize, flags: &[&str]) -> Result<Child> {
         .arg(format!("-data-dir={}", dir.join(host(at)).display()))
         .args(["-retry-join=127.0.3.1", "-retry-join=127.0.3.2"])
         .args(["-hcl", "performance { raft_multiplier = 1 } limits { http_max_conns_per_client = 8000 }"])
-        .args(flags)
-        .stdout(Stdio::null());
-    Ok(command.spawn()?)
+        .args(flags);
+    Process::launch(&mut command)
 }
 
 pub(crate) fn ours() -> Result<Servers> {
@@ -90,7 +81,7 @@ pub(crate) fn ours_at(dir: tempfile::TempDir) -> Result<Servers> {
 }
 
 /// Starts one of three members, which count from 1.
-pub(crate) fn etcd_member(dir: &Path, at: usize) -> Result<Child> {
+pub(crate) fn etcd_member(dir: &Path, at: usize) -> Result<Process> {
     let peers: Vec<String> = (1..=3).map(|at| format!("e{at}=http://127.0.4.{at}:2380")).collect();
     let client = format!("http://127.0.4.{at}:2379");
     let peer = format!("http://127.0.4.{at}:2380");
@@ -102,7 +93,7 @@ pub(crate) fn etcd_member(dir: &Path, at: usize) -> Result<Child> {
         .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
         .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
         .args(["--initial-cluster", &peers.join(",")]);
-    Ok(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?)
+    Process::launch(&mut command)
 }
 
 pub(crate) fn etcd() -> Option<Servers> {

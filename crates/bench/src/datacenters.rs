@@ -1,12 +1,13 @@
 //! Benchmarks request forwarding and token replication between two single-server datacenters on one machine.
 
 use std::net::SocketAddr;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
 use crate::cluster::{Row, Servers, VALUE, WAIT_TIMEOUT, here, measure};
+use crate::launcher::Process;
 use crate::load::{Connection, request, request_as};
 use crate::subject::binary;
 
@@ -18,7 +19,7 @@ fn host(at: usize) -> String {
 }
 
 /// Starts a datacenter's only server. The first datacenter is the primary.
-fn start(servers: &Servers, at: usize) -> Result<Child> {
+fn start(servers: &Servers, at: usize) -> Result<Process> {
     let acl = match at {
         0 => format!("tokens {{ initial_management = {ROOT:?} agent = {ROOT:?} }}"),
         _ => format!("enable_token_replication = true tokens {{ replication = {ROOT:?} agent = {ROOT:?} }}"),
@@ -33,9 +34,8 @@ fn start(servers: &Servers, at: usize) -> Result<Child> {
         .args(["agent", "-server", "-bootstrap", "-log-level=error", "-retry-join-wan=127.0.5.1", "-hcl", &config])
         .args([format!("-node=s{at}"), format!("-datacenter=dc{}", at + 1)])
         .args([format!("-bind={}", host(at)), format!("-client={}", host(at))])
-        .arg(format!("-data-dir={}", servers.data_dir(at).display()))
-        .stdout(Stdio::null());
-    Ok(command.spawn()?)
+        .arg(format!("-data-dir={}", servers.data_dir(at).display()));
+    Process::launch(&mut command)
 }
 
 async fn until(what: &str, address: SocketAddr, asked: &[u8], is_so: fn(u16, &str) -> bool) -> Result<Duration> {

@@ -1,11 +1,12 @@
 //! A hundred client agents start at once and register twenty services each, while existing sessions are renewed.
 
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
 use crate::cluster::{Row, ask, here, leader, ours};
+use crate::launcher::Process;
 use crate::load::{Connection, request};
 use crate::subject::binary;
 
@@ -15,17 +16,6 @@ const SESSIONS: usize = 50;
 /// Each session is renewed this often; they live for ten seconds at least.
 const RENEWAL: Duration = Duration::from_secs(1);
 const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
-
-struct Fleet(Vec<Child>);
-
-impl Drop for Fleet {
-    fn drop(&mut self) {
-        for child in &mut self.0 {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
-    }
-}
 
 /// Measures the time until the catalog is complete, and the latency of session renewals meanwhile.
 pub(crate) async fn run() -> Result<Vec<Row>> {
@@ -42,7 +32,9 @@ pub(crate) async fn run() -> Result<Vec<Row>> {
         (0..SERVICES).map(|at| format!(r#"{{"id": "fleet-{at}", "name": "fleet", "port": {}}}"#, 9000 + at)).collect();
     let config = dir.path().join("services.json");
     std::fs::write(&config, format!(r#"{{"services": [{}]}}"#, services.join(",")))?;
-    let (mut fleet, begin) = (Fleet(Vec::new()), Instant::now());
+
+    let mut fleet = Vec::new();
+    let begin = Instant::now();
     for at in 1..=AGENTS {
         let own = format!("127.0.5.{at}");
         let mut command = Command::new(binary()?);
@@ -50,9 +42,8 @@ pub(crate) async fn run() -> Result<Vec<Row>> {
             .args(["agent", "-log-level=error", "-retry-join=127.0.3.1", "-retry-join=127.0.3.2"])
             .args([format!("-node=fleet{at}"), format!("-bind={own}"), format!("-client={own}")])
             .arg(format!("-data-dir={}", dir.path().join(&own).display()))
-            .arg(format!("-config-file={}", config.display()))
-            .stdout(Stdio::null());
-        fleet.0.push(command.spawn()?);
+            .arg(format!("-config-file={}", config.display()));
+        fleet.push(Process::launch(&mut command)?);
     }
 
     let (mut slowest, mut renewed, mut failed) = (Duration::ZERO, 0, 0);

@@ -1,8 +1,8 @@
 //! Benchmarks that print a ratio against a baseline measured in the same run on the same machine.
 //!
 //! `cargo run --release -p bench` builds nothing else: build the agent first (`cargo build --release -p curule`).
-//! Arguments select benchmarks by name; without any, all are measured. Nothing here is asserted; the results are
-//! printed as a table.
+//! Arguments select benchmarks by name; without any, all are measured. No figure is asserted; the results are
+//! printed as a table. An agent that panics or ends by itself fails the run.
 
 mod bare;
 mod bodies;
@@ -14,6 +14,7 @@ mod embedded;
 mod figures;
 mod fleet;
 mod large_fleet;
+mod launcher;
 mod load;
 mod many_keys;
 mod many_watchers;

@@ -33,6 +33,7 @@ pub(crate) async fn run(earlier: Option<&str>) -> Result<()> {
     Ok(())
 }
 
+/// Keep the pair whole, so that the agent ends before its directory is removed.
 async fn server(binary: &Path, settings: impl FnOnce(&Path) -> Value) -> Result<(Subject, TempDir)> {
     let dir = tempfile::tempdir()?;
     let subject = Subject::start_binary(binary, Some(&dir.path().join("data")), settings(dir.path())).await?;
@@ -103,7 +104,7 @@ async fn rates(earlier: Option<&str>) -> Result<Vec<Row>> {
 
 /// One client writes all the time. Its latency while the keys expire is compared with that just before.
 async fn expiry() -> Result<Vec<Row>> {
-    let (subject, _dir) = server(&binary()?, |_| json!({})).await?;
+    let (subject, _dir) = &server(&binary()?, |_| json!({})).await?;
     let mut connection = Connection::open(subject.http).await?;
     let (mut during, mut before, mut spans) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..3 {
@@ -154,7 +155,7 @@ async fn backup() -> Result<Vec<Row>> {
     let path = store.path().join("backups");
     fs::write(&path, "")?;
     let backups = json!({"snapshot": {"interval": "20s"}, "local_storage": {"path": path}});
-    let (subject, _dir) = server(&binary()?, |_| json!({"backups": backups})).await?;
+    let (subject, _dir) = &server(&binary()?, |_| json!({"backups": backups})).await?;
     let (mut connection, mut value) = (Connection::open(subject.http).await?, vec![0; BACKUP_VALUE_BYTES]);
     for key in 0..BACKUP_VALUES {
         rand::fill(&mut value[..]);

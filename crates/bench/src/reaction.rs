@@ -5,18 +5,18 @@
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 use futures_util::future::try_join_all;
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::{Servers, ask, etcd, etcd_member, here};
+use crate::launcher::Process;
 use crate::row::{HEADING, Row, percentile};
 use crate::subject::binary;
 
@@ -93,7 +93,7 @@ fn address(at: usize) -> SocketAddr {
     (Ipv4Addr::new(127, 0, 6, at as u8 + 1), 8500).into()
 }
 
-fn start(binary: &Path, dir: &Path, at: usize) -> Result<Child> {
+fn start(binary: &Path, dir: &Path, at: usize) -> Result<Process> {
     let ip = address(at).ip();
     let mut command = Command::new(binary);
     command.args(["agent", "-log-level=error", "-retry-interval=1s", "-hcl=disable_update_check=true"]);
@@ -102,7 +102,7 @@ fn start(binary: &Path, dir: &Path, at: usize) -> Result<Child> {
     if at < SERVERS {
         command.args(["-server", "-bootstrap-expect=3"]);
     }
-    Ok(command.current_dir(dir).stdout(Stdio::null()).spawn()?)
+    Process::launch(command.current_dir(dir))
 }
 
 /// `None` unless it succeeds.
@@ -160,7 +160,7 @@ async fn measure(binary: &Path) -> Result<Samples> {
         samples.entry(format!("{fault}: writes")).or_default().push(writes);
         samples.entry(format!("{fault}: lookups")).or_default().push(lookups);
 
-        sent.and_then(|()| end(child))?;
+        sent.and_then(|()| child.end())?;
         agents.children[leader] = start(binary, agents.dir(), leader)?;
     }
     Ok(samples)
@@ -200,15 +200,9 @@ async fn settled_leader() -> Result<usize> {
 }
 
 /// Sends the signal after half of [`SPAN`].
-async fn strike(child: &Child, signal: Signal) -> Result<()> {
+async fn strike(child: &mut Process, signal: Signal) -> Result<()> {
     sleep(SPAN / 2).await;
-    Ok(kill(Pid::from_raw(child.id().try_into()?), signal)?)
-}
-
-fn end(child: &mut Child) -> Result<()> {
-    child.kill()?;
-    child.wait()?;
-    Ok(())
+    child.signal(signal)
 }
 
 /// The longest time between two successes. It ends when requests have succeeded for a while.
@@ -244,7 +238,7 @@ async fn measure_etcd() -> Result<Samples> {
         let (writes, sent) = tokio::join!(longest_gap(write), strike(child, signal));
         samples.entry(format!("{fault}: writes")).or_default().push(writes);
 
-        sent.and_then(|()| end(child))?;
+        sent.and_then(|()| child.end())?;
         members.children[leader] = etcd_member(members.dir(), leader + 1)?;
     }
     Ok(samples)

@@ -33,8 +33,7 @@ async fn catch_up() -> Result<Row> {
     let leads = leader(&servers).await?;
     let (address, new) = (servers.addresses[leads], (leads + 1) % 3);
     let rested = measure(address, 16, put).await?;
-    servers.children[new].kill()?;
-    servers.children[new].wait()?;
+    servers.children[new].end()?;
     std::fs::remove_dir_all(servers.data_dir(new))?;
     let mut connection = Connection::open(address).await?;
     for at in 0..VALUES {
@@ -99,7 +98,7 @@ async fn frozen_disk() -> Result<Row> {
     let dir = crate::cluster::here()?;
     let disks: Vec<Disk> =
         (0..3).map(|at| Disk::make(&dir.path().join(crate::cluster::host(at)))).collect::<Result<_>>()?;
-    let servers = ours_at(dir)?;
+    let mut servers = ours_at(dir)?;
     let leads = leader(&servers).await?;
     let another = servers.addresses[(leads + 1) % 3];
     let (status, _) = ask(another, "PUT", "/v1/kv/before", &[b'x'; VALUE]).await?;
@@ -114,7 +113,12 @@ async fn frozen_disk() -> Result<Row> {
         ensure!(begin.elapsed() < WAIT_TIMEOUT, "no new leader was elected");
     }
     let took = begin.elapsed().as_millis();
-    // Thawed first: a process that waits for its disk cannot be killed.
+
+    // A server that loses its disk may end by itself.
+    for child in &mut servers.children {
+        child.kill()?;
+    }
+    // Thawed first: a process that waits for its disk cannot end.
     drop(disks);
     drop(servers);
     Ok(("a write is stored after the leader's disk froze".to_owned(), format!("{took} ms"), "2000 ms".to_owned()))

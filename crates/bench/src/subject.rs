@@ -9,12 +9,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use conformance::free_port;
 
+use crate::launcher::Process;
 use crate::load::{Connection, request};
 use crate::usage;
 
 /// A running agent; killed when dropped.
 pub(crate) struct Subject {
-    child: Child,
+    child: Process,
     pub http: SocketAddr,
     pub dns: SocketAddr,
     /// From start to the first answer.
@@ -25,13 +26,6 @@ pub(crate) struct Subject {
 pub(crate) struct Bare {
     child: Child,
     pub address: SocketAddr,
-}
-
-impl Drop for Subject {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }
 
 impl Drop for Bare {
@@ -88,10 +82,9 @@ impl Subject {
             .args([format!("-http-port={http}"), format!("-dns-port={dns}")])
             .args([format!("-server-port={}", free_port()), format!("-serf-lan-port={}", free_port())])
             .args([format!("-serf-wan-port={}", free_port()), "-log-level=error".to_owned()])
-            .args([&format!("-grpc-port={grpc}"), "-grpc-tls-port=-1"])
-            .stdout(Stdio::null());
+            .args([&format!("-grpc-port={grpc}"), "-grpc-tls-port=-1"]);
         let started = Instant::now();
-        let child = command.spawn()?;
+        let child = Process::launch(&mut command)?;
         let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
         let mut subject = Subject { child, http: address(http), dns: address(dns), ready_in: Duration::ZERO };
         while started.elapsed() < Duration::from_secs(30) {
@@ -117,9 +110,7 @@ impl Subject {
 
     /// Kills the agent and waits until it has exited.
     pub(crate) fn kill(mut self) -> Result<()> {
-        self.child.kill()?;
-        self.child.wait()?;
-        Ok(())
+        self.child.end()
     }
 }
 

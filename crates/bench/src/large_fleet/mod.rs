@@ -82,8 +82,7 @@ impl Fleet {
 
     fn restart_servers(&mut self) -> Result<()> {
         for child in &mut self.servers.children {
-            child.kill()?;
-            child.wait()?;
+            child.end()?;
         }
         for at in 0..3 {
             self.servers.children[at] = cluster::start(self.servers.dir(), at, &["-bootstrap-expect=3"])?;

@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 
 use crate::cluster::{Servers, here};
+use crate::launcher::Process;
 use crate::load::{Connection, request_as};
 use crate::usage;
 
@@ -88,7 +89,8 @@ impl Deployment {
             std::fs::write(dir.join(format!("{at}.json")), configuration(at).to_string())?;
             let mut agent = command(if at < SERVERS { "" } else { clients.wrapper });
             agent.args(["agent", &format!("-config-file={at}.json"), "-config-file=more.json"]);
-            agents.children.push(agent.args((at >= SERVERS).then_some("-config-file=clients.json")).spawn()?);
+            agent.args((at >= SERVERS).then_some("-config-file=clients.json"));
+            agents.children.push(Process::launch(&mut agent)?);
             agents.addresses.push(SocketAddr::from((host(at), 8500)));
         }
         let (deployment, began) = (Deployment(agents), Instant::now());
