@@ -9,6 +9,8 @@ import tempfile
 from concurrent.futures import Future, ThreadPoolExecutor, as_completed
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
 import isolation
 from comparison import resolution, violations
 from counts import Counts

@@ -4,9 +4,9 @@ import sys
 from abc import ABC, abstractmethod
 from pathlib import Path
 
+from harness.processes import Process, Words
 from rig.agents import Agent
 from rig.hosts import Host
-from rig.processes import Process, Words
 from rig.waiting import now, sleep_until, wait_for
 from timeline import State, Timeline
 

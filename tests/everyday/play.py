@@ -7,6 +7,8 @@ import traceback
 from dataclasses import asdict
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
 from counts import Counts
 from rig.site import Site
 from rig.waiting import Repeating, now

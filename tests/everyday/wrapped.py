@@ -3,8 +3,8 @@
 import json
 import shlex
 
+from harness.processes import Words
 from rig.agents import Agent
-from rig.processes import Words
 from rig.site import Site
 
 # The default of `services run`.

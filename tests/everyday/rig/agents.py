@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from harness.processes import Process
 from rig.hosts import Host
-from rig.processes import Process
 from rig.waiting import wait_for
 
 API = "127.0.0.1:8500"

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
 from pathlib import Path
 
-from rig.processes import Process, Words
+from harness.processes import Process, Words
 from rig.waiting import Broken
 
 CLONE_NEWNET = 0x40000000
@@ -59,8 +59,9 @@ class Host:
         return path
 
     def start(self, name: str, command: Words) -> Process:
+        log = self.folder / f"{name}-{len(self.processes)}.log"
         with self.network():
-            process = Process(command, self.folder / f"{name}-{len(self.processes)}.log")
+            process = Process(command, log, stdin=subprocess.PIPE, cwd=self.folder, start_new_session=True)
         self.processes.append(process)
         return process
 

@@ -5,10 +5,17 @@ import threading
 import time
 from collections.abc import Callable
 
+from harness.waiting import Wait
+
 # Generous, because a limit only ends a run that has gone wrong.
 PATIENCE = 90.0
 REPEATS_MAX = 100_000
 
+# A failed request means that a condition is not true yet.
+WAIT = Wait(PATIENCE, 0.2, (OSError, http.client.HTTPException))
+
+wait_for = WAIT.until
+happens = WAIT.happens
 now = time.monotonic
 
 
@@ -18,24 +25,6 @@ class Broken(Exception):
 
 def sleep_until(moment: float) -> None:
     time.sleep(max(0.0, moment - now()))
-
-
-def happens(condition: Callable[[], object], seconds: float, pause: float = 0.2) -> bool:
-    """Whether the condition becomes true in time. A failed request means that it is not true yet."""
-    deadline = now() + seconds
-    while now() < deadline:
-        try:
-            if condition():
-                return True
-        except (OSError, http.client.HTTPException):
-            pass
-        time.sleep(pause)
-    return False
-
-
-def wait_for(what: str, condition: Callable[[], object], pause: float = 0.2) -> None:
-    if not happens(condition, PATIENCE, pause):
-        raise Broken(f"waited {PATIENCE:.0f} s in vain for {what}")
 
 
 class Repeating:

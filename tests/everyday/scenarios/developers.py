@@ -6,9 +6,9 @@ from functools import partial
 
 from callers import Caller, Follower, listed_at
 from counts import Counts
+from harness.processes import Process, Words
 from instances import APPS
 from rig.agents import Agent
-from rig.processes import Process, Words
 from rig.site import Site
 from rig.waiting import wait_for
 from scenarios.scenario import Scenario
