@@ -1,15 +1,16 @@
 """Agents that run real Consul or Curule, and the steps of docs/consul/moving-from-consul.md. Needs its own network."""
 
-import json
 import os
 import re
 import subprocess
 import tempfile
-import time
 import unittest
 from pathlib import Path
 
 import requests
+from harness import logs
+from harness.agents import LoopbackAgent
+from harness.waiting import Wait
 
 CURULE = os.environ["CURULE_BINARY"]
 CONSUL = os.environ["CONSUL_BINARY"]
@@ -20,17 +21,7 @@ RECOVERY = "22222222-2222-3333-4444-555555555555"
 EXPORT = ("export", f"-consul-version={VERSION}")
 PATIENCE_S = 120
 
-
-def wait_until(what, condition):
-    deadline, failure = time.monotonic() + PATIENCE_S, None
-    while time.monotonic() < deadline:
-        try:
-            if result := condition():
-                return result
-        except requests.RequestException as error:
-            failure = error
-        time.sleep(0.1)
-    raise AssertionError(f"did not happen: {what} ({failure})")
+wait_until = Wait(PATIENCE_S, tolerated=(requests.RequestException,)).until
 
 
 def curule(*arguments, code=0, cwd=None):
@@ -39,43 +30,22 @@ def curule(*arguments, code=0, cwd=None):
     return done.stdout + done.stderr
 
 
-class Agent:
+class Agent(LoopbackAgent):
     def __init__(self, home, number, config):
-        self.name, self.address = f"n{number}", f"127.0.13.{number}"
-        self.data = home / self.name
-        self.process = None
-        self.data.with_suffix(".json").write_text(
-            json.dumps(
-                {
-                    "node_name": self.name,
-                    "data_dir": str(self.data),
-                    "bind_addr": self.address,
-                    "client_addr": self.address,
-                    "retry_join": ["127.0.13.1"],
-                    "retry_interval": "1s",
-                    "disable_update_check": True,
-                    "primary_datacenter": "dc1",
-                    "connect": {"enabled": True},
-                    "performance": {"raft_multiplier": 2},
-                    "acl": {
-                        "enabled": True,
-                        "default_policy": "deny",
-                        "tokens": {"master": ROOT, "agent": ROOT, "agent_master": RECOVERY},
-                    },
-                    **config,
-                }
-            )
-        )
+        tokens = {"master": ROOT, "agent": ROOT, "agent_master": RECOVERY}
+        usual = {
+            "retry_join": ["127.0.13.1"],
+            "retry_interval": "1s",
+            "primary_datacenter": "dc1",
+            "connect": {"enabled": True},
+            "performance": {"raft_multiplier": 2},
+            "acl": {"enabled": True, "default_policy": "deny", "tokens": tokens},
+        }
+        super().__init__(home, f"n{number}", f"127.0.13.{number}", **usual | config)
 
     def start(self, binary):
-        with self.data.with_suffix(".log").open("ab") as log:
-            command = [binary, "agent", f"-config-file={self.data}.json"]
-            self.process = subprocess.Popen(command, stdout=log, stderr=log)
+        self.launch(binary)
         return self
-
-    def kill(self):
-        self.process.kill()
-        self.process.wait()
 
     def ready(self):
         # A new leader of Consul answers default reads while it still applies its log. A consistent read waits for that.
@@ -156,7 +126,7 @@ class ClusterTest(unittest.TestCase):
             super().run(result)
             if len(result.errors + result.failures) > failed_before:
                 for log in sorted(self.home.glob("*.log")):
-                    print(log.name, *log.read_text().splitlines()[-40:], sep="\n")
+                    print(log.name, logs.excerpt(logs.read(log)), sep="\n")
 
     def agent(self, binary, **config):
         self.count += 1

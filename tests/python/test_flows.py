@@ -21,9 +21,11 @@ import uuid
 
 EXAMPLES = pathlib.Path(__file__).resolve().parents[2] / "examples" / "python"
 sys.path.insert(0, str(EXAMPLES))
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 
 import consul  # noqa: E402
 import requests  # noqa: E402
+from harness.waiting import Wait  # noqa: E402
 
 import agent  # noqa: E402
 import deregister  # noqa: E402
@@ -31,23 +33,11 @@ import discover_fastest  # noqa: E402
 import list_services  # noqa: E402
 import register  # noqa: E402
 
-PATIENCE = 15.0
+eventually = Wait(15, pause=0.05).until
 
 
 def unique(prefix):
     return f"{prefix}-{uuid.uuid4().hex[:8]}"
-
-
-def eventually(what, ask):
-    """Asks until the answer is true, and gives it back."""
-    end = time.monotonic() + PATIENCE
-    while True:
-        answer = ask()
-        if answer:
-            return answer
-        if time.monotonic() > end:
-            raise AssertionError(f"did not happen in {PATIENCE}s: {what}")
-        time.sleep(0.05)
 
 
 class Service:

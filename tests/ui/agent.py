@@ -3,42 +3,26 @@
 from __future__ import annotations
 
 import base64
-import itertools
 import json
 import os
-import socket
-import subprocess
 import tempfile
-import time
-import urllib.error
 import urllib.parse
 import urllib.request
-from contextlib import suppress
+from pathlib import Path
 from typing import Any
+
+from harness.ports import free_port
+from harness.processes import Process
+from harness.waiting import Wait
 
 ROOT = "11111111-2222-3333-4444-555555555555"
 READY_WITHIN = 30.0
 # The most operations that one transaction takes.
 BATCH = 64
-# Below the system's range for outgoing connections, which could take a port before the agent binds it.
-PORTS = range(20_000, 32_000)
-# Parallel processes start at different ports.
-_turns = itertools.count(os.getpid() * 97)
-
-
-def free_port() -> int:
-    """A loopback port that is free for TCP and UDP. The system's own choice may repeat, so this takes them in turn."""
-    for turn in itertools.islice(_turns, len(PORTS)):
-        port = PORTS[turn % len(PORTS)]
-        with suppress(OSError), socket.socket() as tcp, socket.socket(type=socket.SOCK_DGRAM) as udp:
-            tcp.bind(("127.0.0.1", port))
-            udp.bind(("127.0.0.1", port))
-            return port
-    raise AssertionError("loopback has no free port")
 
 
 class Agent:
-    """Starts `curule agent` (CURULE_BIN) on ports of its own; `stop` or the end of the test ends it."""
+    """Starts `curule agent` (CURULE_BIN) on ports of its own; `stop` ends it, and fails if it has crashed."""
 
     def __init__(self, *flags: str, token: str = "", node: str = "here", mode: tuple[str, ...] = ("-dev",)) -> None:
         self.token = token
@@ -46,6 +30,7 @@ class Agent:
         self.port = free_port()
         self.serf = free_port()
         self.data = tempfile.TemporaryDirectory()
+        self.logs = tempfile.TemporaryDirectory()
         ports = {"http-port": self.port, "dns-port": -1, "grpc-port": -1, "serf-lan-port": self.serf}
         ports |= {name: free_port() for name in ("server-port", "serf-wan-port")}
         self.flags = [*mode, f"-node={node}", f"-data-dir={self.data.name}"]
@@ -76,25 +61,16 @@ class Agent:
 
     def launch(self) -> None:
         command = [os.environ["CURULE_BIN"], "agent", *self.flags]
-        # The error output says why an agent does not start.
-        self.process = subprocess.Popen(command, stdout=subprocess.DEVNULL)
+        self.process = Process(command, Path(self.logs.name, f"{self.node}.log"))
 
     def wait(self) -> None:
         """Until its node is in the catalog."""
-        end = time.monotonic() + READY_WITHIN
-        while time.monotonic() < end:
-            try:
-                if self.call("GET", f"/v1/health/node/{self.node}"):
-                    return
-            except (OSError, urllib.error.HTTPError):
-                pass
-            time.sleep(0.05)
-        self.stop()
-        raise AssertionError(f"the agent was not ready within {READY_WITHIN} s")
+        if not Wait(READY_WITHIN, 0.05, (OSError,)).happens(lambda: self.call("GET", f"/v1/health/node/{self.node}")):
+            self.stop()
+            raise AssertionError(f"the agent was not ready within {READY_WITHIN} s")
 
     def stop(self) -> None:
-        self.process.kill()
-        self.process.wait()
+        self.process.close()
 
     @property
     def address(self) -> str:

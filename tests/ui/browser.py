@@ -1,6 +1,6 @@
 """What the browser tests share: an agent and a browser for each class, a fresh page for each test.
 
-    CURULE_BIN=target/debug/curule python3 -m unittest discover -s tests/ui
+    PYTHONPATH=tests CURULE_BIN=target/debug/curule python3 -m unittest discover -s tests/ui
 
 Needs `playwright`, `axe-playwright-python` and `pyjwt[crypto]` from PyPI, and Chromium (CHROMIUM, or /usr/bin/chromium).
 """

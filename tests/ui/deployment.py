@@ -2,27 +2,17 @@
 
 from __future__ import annotations
 
-import time
-import urllib.error
-from collections.abc import Callable
 from typing import ClassVar
 
-from agent import ROOT, Agent, free_port
+from agent import ROOT, Agent
 from browser import Tests
+from harness.ports import free_port
+from harness.waiting import Wait
 
 SETTINGS = f"""-hcl=primary_datacenter = "dc1"  retry_interval_wan = "1s"  acl {{ enabled = true  default_policy = "deny"
     enable_token_replication = true  tokens {{ initial_management = "{ROOT}"  agent = "{ROOT}"  replication = "{ROOT}" }} }}"""
 
-
-def wait_until(what: str, condition: Callable[[], object]) -> None:
-    for _ in range(600):
-        try:
-            if condition():
-                return
-        except (OSError, urllib.error.HTTPError):
-            pass
-        time.sleep(0.1)
-    raise AssertionError(f"did not happen: {what}")
+wait_until = Wait(60, tolerated=(OSError,)).until
 
 
 class TwoDatacenters(Tests):

@@ -8,8 +8,12 @@ from __future__ import annotations
 
 import os
 import statistics
+import sys
 import time
 from collections.abc import Callable
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[1]))
 
 from agent import BATCH, Agent
 from playwright.sync_api import Browser, Page, Response, sync_playwright

@@ -12,6 +12,8 @@ import os
 import sys
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
 from agent import ROOT, Agent
 from browser import ACLS
 from PIL import Image

@@ -6,8 +6,9 @@ import os
 import subprocess
 from pathlib import Path
 
-from agent import ROOT, Agent, free_port
+from agent import ROOT, Agent
 from deployment import TwoDatacenters, wait_until
+from harness.ports import free_port
 from playwright.sync_api import expect
 
 ENVOY = Path(".venv/envoy/bin/envoy")
@@ -147,4 +148,5 @@ class Mesh(TwoDatacenters):
         expect(self.view.get_by_text("Through the mesh, they reach 1 of 1 proxy.")).to_be_visible()
         self.go("services?status=passing")
         expect(self.link("shop")).to_be_visible()
+        client.process.may_end = True
         client.call("PUT", "/v1/agent/leave")

@@ -97,8 +97,8 @@ class WithoutLeader(Tests):
 
 class Frozen(TwoDatacenters):
     def freeze(self, agent: Agent) -> None:
-        agent.process.send_signal(signal.SIGSTOP)
-        self.addCleanup(agent.process.send_signal, signal.SIGCONT)
+        agent.process.signal(signal.SIGSTOP)
+        self.addCleanup(agent.process.signal, signal.SIGCONT)
 
     def test_a_frozen_agent_is_noticed_and_a_form_keeps_its_input(self) -> None:
         self.go("overview")
@@ -110,7 +110,7 @@ class Frozen(TwoDatacenters):
         self.freeze(self.agent)
         assert_overview_warns(self.page, f"The agent or the servers do not answer. {OLD}")
         expect(form.get_by_text(OLD)).to_be_visible()
-        self.agent.process.send_signal(signal.SIGCONT)
+        self.agent.process.signal(signal.SIGCONT)
         expect(self.view.locator(".overview li").first.locator(".passing")).to_be_visible()
         expect(form.get_by_text(OLD)).to_have_count(0)
         expect(name).to_have_value("typed")

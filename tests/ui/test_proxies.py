@@ -8,9 +8,9 @@ import tempfile
 import urllib.request
 from pathlib import Path
 
-from agent import free_port
 from browser import Tests
 from deployment import wait_until
+from harness.ports import free_port
 from playwright.sync_api import Request, expect
 
 NGINX = """daemon off; master_process off; pid {home}/pid; events {{}}

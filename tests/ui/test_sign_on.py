@@ -11,8 +11,9 @@ import urllib.error
 from pathlib import Path
 from typing import ClassVar
 
-from agent import ROOT, Agent, free_port
+from agent import ROOT, Agent
 from browser import ACLS, Tests
+from harness.ports import free_port
 from playwright.sync_api import Request, expect
 
 

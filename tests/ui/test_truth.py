@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import base64
 
-from agent import ROOT, Agent, free_port
+from agent import ROOT, Agent
 from browser import ACLS, LONG_ID, LONG_NODE, Tests
 from deployment import wait_until
+from harness.ports import free_port
 from playwright.sync_api import expect
 
 

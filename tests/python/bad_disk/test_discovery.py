@@ -4,7 +4,6 @@ Needs python-consul, strace, the binary in CURULE_BINARY, and network and mount 
 """
 
 import errno
-import json
 import math
 import os
 import random
@@ -20,6 +19,9 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import consul
+from harness import logs
+from harness.agents import LoopbackAgent
+from harness.waiting import Wait
 
 TTL_S = 5
 # For a busy machine.
@@ -32,42 +34,26 @@ SYNCS = "fsync,fdatasync"
 SLOW_DISK = f"strace -D -f --seccomp-bpf -o /dev/null -e trace={SYNCS} -e inject={SYNCS}:delay_enter=200000"
 FAILURES = (OSError, consul.ConsulException)
 
-
-def wait_until(condition, patience=PATIENCE_S):
-    deadline = time.monotonic() + patience
-    while time.monotonic() < deadline:
-        try:
-            if condition():
-                return True
-        except FAILURES:
-            pass
-        time.sleep(0.1)
-    return False
+happens = Wait(PATIENCE_S, tolerated=FAILURES).happens
 
 
-class Agent:
+class Agent(LoopbackAgent):
     def __init__(self, home, name, address, **config):
-        self.name, self.address, self.data = name, address, home / name
-        self.process, self.up_since = None, math.inf
+        super().__init__(home, name, address, **config)
+        self.up_since = math.inf
         self.data.mkdir()
-        config |= {"node_name": name, "data_dir": str(self.data), "bind_addr": address, "client_addr": address}
-        self.data.with_suffix(".json").write_text(json.dumps(config | {"disable_update_check": True}))
 
     def client(self):
         return consul.Consul(host=self.address)
 
     def start(self, wrapper=""):
-        command = [*wrapper.split(), os.environ["CURULE_BINARY"], "agent", f"-config-file={self.data}.json"]
-        with self.data.with_suffix(".log").open("ab") as log:
-            self.process = subprocess.Popen(command, stdout=log, stderr=log)
-        assert wait_until(lambda: self.client().health.node(self.name)[1]), f"{self.name} has not started"
+        self.launch(*wrapper.split(), os.environ["CURULE_BINARY"])
+        assert happens(lambda: self.client().health.node(self.name)[1]), f"{self.name} has not started"
         self.up_since = time.monotonic()
 
     def kill(self):
         self.up_since = math.inf
-        if self.process:
-            self.process.kill()
-            self.process.wait()
+        super().kill()
 
     def by_http(self):
         return {entry["Service"]["Address"] for entry in self.client().health.service("web", passing=True)[1]}
@@ -201,13 +187,13 @@ class DiscoveryOnBadDisk(unittest.TestCase):
 
     def wait_until_noticed(self):
         healthy = {instance.address for instance in self.instances if instance.health == "healthy"}
-        if not wait_until(lambda: all(lookup() == healthy for lookup in self.lookups.values()), NOTICE_S):
+        if not happens(lambda: all(lookup() == healthy for lookup in self.lookups.values()), NOTICE_S):
             self.note("the lookups do not return just the healthy instances")
 
     def watch_until_due(self):
         """Returns when each kind of lookup has been compared with the present health of every instance."""
         due = time.monotonic() + NOTICE_S
-        if not wait_until(lambda: min(self.last_lookups.values()) > due, NOTICE_S + 2 * SLACK_S):
+        if not happens(lambda: min(self.last_lookups.values()) > due, NOTICE_S + 2 * SLACK_S):
             self.note("the lookups have stopped")
 
     def fill_disk(self):
@@ -290,5 +276,5 @@ class DiscoveryOnBadDisk(unittest.TestCase):
             raise
         finally:
             if self.problems:
-                print(*self.agent.data.with_suffix(".log").read_text().splitlines()[-30:], sep="\n")
+                print(logs.excerpt(logs.read(self.agent.log)))
                 self.fail("".join(f"\n{phase}: {problem}" for problem, phase in self.problems.items()))

@@ -10,57 +10,33 @@ import socket
 import subprocess
 import tempfile
 import threading
-import time
 import unittest
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import grpc
+from harness.agents import LoopbackAgent
+from harness.ports import free_network
+from harness.waiting import Wait
 
 ROOT, DNS = "11111111-2222-3333-4444-555555555555", "22222222-2222-3333-4444-555555555555"
 RULES = 'node_prefix "" { policy = "read" } service_prefix "" { policy = "read" } service "secret" { policy = "deny" }'
 PATIENCE_S = 60
 HOME = tempfile.TemporaryDirectory()
-# Other tests use 127.0.0.1 and random ports.
-NETWORK = f"127.42.{os.getpid() % 250}"
+NETWORK = free_network()
+
+eventually = Wait(PATIENCE_S, 0.05, (OSError, grpc.RpcError)).until
 
 
-def eventually(what, ask):
-    deadline, last = time.monotonic() + PATIENCE_S, None
-    while time.monotonic() < deadline:
-        try:
-            if last := ask():
-                return last
-        except (OSError, grpc.RpcError) as error:
-            last = error
-        time.sleep(0.05)
-    raise AssertionError(f"did not happen in {PATIENCE_S} s: {what}; last: {last}")
-
-
-class Agent:
+class Agent(LoopbackAgent):
     def __init__(self, name, host, **config):
-        self.address, self.file = f"{NETWORK}.{host}", Path(HOME.name, f"{name}.json")
-        self.log = self.file.with_suffix(".log")
         tokens = {"initial_management": ROOT, "agent": ROOT, "dns": DNS}
-        config |= {
-            "node_name": name,
-            "data_dir": str(Path(HOME.name, name)),
-            "bind_addr": self.address,
-            "client_addr": self.address,
-            "ports": {"grpc": 8502, "grpc_tls": -1},
-            "acl": {"enabled": True, "default_policy": "deny", "tokens": tokens},
-        }
-        self.file.write_text(json.dumps(config))
+        config["acl"] = {"enabled": True, "default_policy": "deny", "tokens": tokens}
+        super().__init__(Path(HOME.name), name, f"{NETWORK}.{host}", ports={"grpc": 8502, "grpc_tls": -1}, **config)
 
     def start(self):
-        with self.log.open("a") as log:
-            command = [os.environ["CURULE_BINARY"], "agent", f"-config-file={self.file}"]
-            self.process = subprocess.Popen(command, stdout=log, stderr=log)
-
-    def kill(self):
-        self.process.kill()
-        self.process.wait()
+        self.launch(os.environ["CURULE_BINARY"])
 
     def put(self, path, body=None):
         data = b"" if body is None else json.dumps(body).encode()

@@ -12,13 +12,14 @@ import signal
 import subprocess
 import sys
 import tempfile
-import time
 import unittest
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import grpc
+from harness.agents import LoopbackAgent
+from harness.waiting import Wait
 
 HERE = Path(__file__).parent
 BINARY = os.environ["CURULE_BINARY"]
@@ -57,47 +58,22 @@ HEADERS = [
     ({"Name": "X-B", "Present": True, "Invert": True}, True),
 ]
 
-
-def eventually(what, ask):
-    deadline = time.monotonic() + PATIENCE_S
-    last = None
-    while time.monotonic() < deadline:
-        try:
-            if last := ask():
-                return last
-        except OSError as error:
-            last = error
-        time.sleep(0.2)
-    raise AssertionError(f"did not happen in {PATIENCE_S} s: {what}; last: {last}")
+eventually = Wait(PATIENCE_S, 0.2, (OSError,)).until
 
 
-class Agent:
+class Agent(LoopbackAgent):
     def __init__(self, test, **config):
         home = Path(test.enterContext(tempfile.TemporaryDirectory()))
-        self.address = next(ADDRESSES)
-        self.file = home / "config.json"
-        self.log = home / "log"
-        config |= {
-            "node_name": self.address.replace(".", "-"),
-            "data_dir": str(home / "data"),
-            "bind_addr": self.address,
-            "client_addr": self.address,
-            "primary_datacenter": "dc1",
-            "ports": {"grpc": 8502, "grpc_tls": -1},
-        }
-        self.file.write_text(json.dumps(config))
+        address = next(ADDRESSES)
+        config |= {"primary_datacenter": "dc1", "ports": {"grpc": 8502, "grpc_tls": -1}}
+        super().__init__(home, address.replace(".", "-"), address, **config)
 
         test.addCleanup(lambda: test.assertNotIn("rejected a resource", self.log.read_text()))
         test.addCleanup(self.kill)
         self.start()
 
     def start(self):
-        with self.log.open("a") as log:
-            self.process = subprocess.Popen([BINARY, "agent", f"-config-file={self.file}"], stdout=log, stderr=log)
-
-    def kill(self):
-        self.process.kill()
-        self.process.wait()
+        self.launch(BINARY)
 
     def ask(self, method, path, body=None):
         def once():
@@ -124,7 +100,7 @@ class Callers:
     """One program for each library, with the bootstrap file that the command line prints."""
 
     def __init__(self, test, agent):
-        file = agent.file.with_name("xds.json")
+        file = agent.log.with_name("xds.json")
         command = [BINARY, "connect", "grpc-bootstrap", f"-grpc-addr={agent.address}:8502"]
         file.write_bytes(subprocess.check_output(command))
 
@@ -248,11 +224,11 @@ class Libraries(unittest.TestCase):
             "service-resolver", "shop", Failover={"*": {"Targets": [{"Datacenter": "dc2"}, {"Service": "spare"}]}}
         )
 
-        far.process.send_signal(signal.SIGSTOP)
+        far.process.signal(signal.SIGSTOP)
         callers = Callers(self, agent)
         self.assertEqual(callers.call(), answers(spare))
 
-        far.process.send_signal(signal.SIGCONT)
+        far.process.signal(signal.SIGCONT)
         callers.reach(remote)
 
     def assert_sees_past_a_cut_off_server(self, agent, datacenter):
