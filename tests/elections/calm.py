@@ -23,6 +23,11 @@ import time
 from pathlib import Path
 from typing import Any
 
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
+from harness.processes import Process
+from harness.waiting import Wait
+
 HARDSHIPS = ("busy-cores", "pauses", "slow-syncs", "long-links", "one-lost-link")
 NAMESPACES = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
 SERVERS = (1, 2, 3)
@@ -79,7 +84,7 @@ def call(host: int, method: str, path: str) -> Any:
         connection.close()
 
 
-def start(binary: Path, home: str, host: int, network: Network, prefix: list[str]) -> subprocess.Popen[bytes]:
+def start(binary: Path, home: str, host: int, network: Network, prefix: list[str]) -> Process:
     holder = subprocess.Popen(["unshare", "--net", "sh", "-c", "echo; exec sleep infinity"], stdout=subprocess.PIPE)
     assert holder.stdout and holder.stdout.readline()
     network.attach(host, holder.pid)
@@ -87,28 +92,28 @@ def start(binary: Path, home: str, host: int, network: Network, prefix: list[str
     flags = ["-server", "-bootstrap-expect=3", f"-node=s{host}", f"-bind=10.9.0.{host}", f"-client=10.9.0.{host}"]
     flags += [f"-data-dir={home}/{host}", "-retry-join=10.9.0.1", "-retry-interval=1s"]
     command = ["nsenter", f"--target={holder.pid}", "--net", *prefix, str(binary), "agent", *flags]
-    return subprocess.Popen(command, stdout=subprocess.DEVNULL)
+    return Process(command, Path(home, f"s{host}.log"))
 
 
 def await_leader() -> int:
-    for _ in range(120):
+    def healthy_servers() -> Any:
         health = call(1, "GET", "operator/autopilot/health")
-        if health and health["FailureTolerance"] == 1:
-            return next(int(server["Name"][1:]) for server in health["Servers"] if server["Leader"])
-        time.sleep(1)
-    sys.exit("the cluster has not got healthy")
+        return health and health["FailureTolerance"] == 1 and health["Servers"]
+
+    servers = Wait(120, pause=1).until("the cluster is healthy", healthy_servers)
+    return next(int(server["Name"][1:]) for server in servers if server["Leader"])
 
 
 def terms() -> list[int]:
     return [int(call(host, "GET", "agent/self")["Stats"]["raft"]["term"]) for host in SERVERS]
 
 
-def pause(servers: list[subprocess.Popen[bytes]], until: float) -> None:
+def pause(servers: list[Process], until: float) -> None:
     while time.monotonic() < until:
         server = random.choice(servers)
-        server.send_signal(signal.SIGSTOP)
+        server.signal(signal.SIGSTOP)
         time.sleep(0.4)
-        server.send_signal(signal.SIGCONT)
+        server.signal(signal.SIGCONT)
         time.sleep(random.uniform(0.5, 10))
 
 
@@ -117,6 +122,14 @@ def run(binary: Path, hardship: str, seconds: int, home: str) -> bool:
     network.attach(OWN, os.getpid())
     prefix = SLOW_SYNCS.split() if hardship == "slow-syncs" else []
     servers = [start(binary, home, host, network, prefix) for host in SERVERS]
+    try:
+        return stays_calm(servers, network, hardship, seconds)
+    finally:
+        for server in servers:
+            server.close()
+
+
+def stays_calm(servers: list[Process], network: Network, hardship: str, seconds: int) -> bool:
     carrier = threading.Thread(target=network.carry, args=(time.monotonic() + seconds + 600,), daemon=True)
     carrier.start()
 

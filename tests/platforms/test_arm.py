@@ -17,13 +17,13 @@ class Architectures(unittest.TestCase):
     def server(self, number, **config):
         slow = {"raft_multiplier": 5}
         server = Agent(self.home, f"s{number}", f"127.0.0.{number}", server=True, performance=slow, **config)
-        self.addCleanup(server.stop, kill=True)
+        self.addCleanup(server.kill)
         return server
 
     def test_a_data_directory_moves_in_both_directions(self):
         server, written = self.server(1, bootstrap_expect=1, raft_snapshot_threshold=5, raft_snapshot_interval="1s"), []
         for turn, binary in enumerate([X86, ARM, X86]):
-            server.start(binary)
+            server.launch(binary)
             wait_until("it leads", lambda: server.put("kv/ready", b""))
             self.assertEqual(server.get("kv/key?keys") or [], written)
             self.assertEqual(len(server.get("agent/services")), turn)
@@ -36,7 +36,7 @@ class Architectures(unittest.TestCase):
             written.append(f"key/{turn}/only in the log")
             self.assertTrue(server.put(f"kv/{written[-1].replace(' ', '%20')}", b"value"))
             self.assertEqual(server.get("kv/key/0/1")[0]["Flags"], 2**63 + 1)
-            server.stop(kill=True)
+            server.kill()
 
     def test_both_compute_the_same_state(self):
         servers = [
@@ -44,7 +44,7 @@ class Architectures(unittest.TestCase):
             for number in (1, 2, 3)
         ]
         for server, binary in zip(servers, [X86, ARM, X86], strict=True):
-            server.start(binary)
+            server.launch(binary)
         wait_until("there is a leader", lambda: servers[1].put("kv/a", b"1"))
         wait_until("it accepts the token", lambda: servers[1].get("agent/self"))
         self.assertEqual(

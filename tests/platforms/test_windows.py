@@ -11,6 +11,7 @@ from pathlib import Path
 
 import consul
 from agent import TOKEN, Agent, wait_until
+from harness.processes import Process
 
 LINUX, WINDOWS = os.environ["CURULE_BINARY"], os.environ["START_OTHER"]
 WINE = str(Path(__file__).with_name("wine.sh"))
@@ -63,10 +64,8 @@ class Case(unittest.TestCase):
         self.home = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="Zoë and ")))
 
     def start(self, *words, log):
-        with log.open("ab") as file:
-            process = subprocess.Popen([WINDOWS, *words], stdout=file, stderr=file, env=os.environ | WITH_TOKEN)
-        self.addCleanup(process.wait)
-        self.addCleanup(process.kill)
+        process = Process([WINDOWS, *words], log, env=os.environ | WITH_TOKEN)
+        self.addCleanup(process.close)
         return process
 
 
@@ -156,8 +155,8 @@ class WithLinuxServers(Case):
         config["ports"] = {"serf_lan": 9301, "dns": -1}
         cls.servers = [Agent(home, f"s{at}", f"127.0.0.{at}", encrypt=GOSSIP_KEY, **config) for at in (2, 3, 4)]
         for server in cls.servers:
-            server.start(LINUX)
-            cls.addClassCleanup(server.stop, kill=True)
+            server.launch(LINUX)
+            cls.addClassCleanup(server.kill)
         wait_until("there is a leader", lambda: cls.servers[0].put("kv/ready", b""))
 
     def setUp(self):
@@ -181,8 +180,8 @@ class WithLinuxServers(Case):
 
     def start_client(self):
         process = self.start("agent", f"-config-dir={windows_path(self.config)}\\", log=self.client.log)
-        wait_until("it has joined", lambda: self.client.get("kv/ready") or process.poll() is not None)
-        self.assertIsNone(process.poll(), self.client.log.read_text())
+        wait_until("it has joined", lambda: self.client.get("kv/ready") or process.has_ended())
+        self.assertFalse(process.has_ended(), self.client.log.read_text())
         return process
 
     def statuses(self):
@@ -208,8 +207,7 @@ class WithLinuxServers(Case):
             self.assertEqual(
                 [self.statuses()[name] for name in ("script", "ttl")], [("warning", "slow"), ("passing", "fine")]
             )
-            process.kill()
-            process.wait()
+            process.close()
             process = self.start_client()
             self.assertEqual(sorted(self.client.get("agent/checks")), ["http", "script", "tcp", "ttl"])
         # Wine turns access lists into modes. It gives the group what the owner has.
@@ -251,6 +249,7 @@ class WithLinuxServers(Case):
             lock = self.start("lock", name, f'"{EXE}" watch -type key -key {name} hostname', log=self.home / "lock.log")
             wait_until("the program runs", lambda mark=name: is_running(mark))
             if name == "lost":
+                lock.may_end = True
                 self.assertTrue(self.client.put(f"session/destroy/{self.client.get('kv/lost/.lock')[0]['Session']}"))
             else:
                 lock.kill()

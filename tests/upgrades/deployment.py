@@ -10,6 +10,8 @@ from pathlib import Path
 from typing import Any
 
 from agent import TOKEN, Agent, wait_until
+from harness.agents import kill_all
+from harness.processes import Process
 
 GOSSIP_KEY = base64.b64encode(bytes(range(32))).decode()
 UPSTREAM_PORT = 9191
@@ -20,7 +22,7 @@ class Deployment:
     def __init__(self, home: Path, consul: str, curule: str, network: str, multiplier: int) -> None:
         self.home, self.consul, self.curule, self.network = home, consul, curule, network
         self.multiplier, self.gossip_key = multiplier, GOSSIP_KEY
-        self.programs: list[subprocess.Popen[bytes]] = []
+        self.programs: list[Process] = []
         self.old = [self.agent(f"consul-{number}", number, server=True, bootstrap_expect=3) for number in (1, 2, 3)]
         self.clients = [self.agent("consul-client", 11), self.agent("curule-client", 12)]
         self.new = [
@@ -52,7 +54,7 @@ class Deployment:
         return context
 
     def start(self, agent: Agent) -> None:
-        agent.start(self.curule if agent.name.startswith("curule") else self.consul)
+        agent.launch(self.curule if agent.name.startswith("curule") else self.consul)
 
     def start_consul(self, keys: int) -> None:
         for arguments in ("ca create", "cert create -server", "cert create -client", "cert create -server -dc dc2"):
@@ -70,8 +72,7 @@ class Deployment:
         wait_until("the datacenters are federated", lambda: client.get("catalog/nodes?dc=dc2") and self.remote.get("kv/?keys&dc=dc1&separator=/"))
 
     def run(self, name: str, *command: str, **options: Any) -> None:
-        with (self.home / f"{name}.log").open("ab") as log:
-            self.programs.append(subprocess.Popen(command, stdout=log, stderr=log, start_new_session=True, **options))
+        self.programs.append(Process(command, self.home / f"{name}.log", start_new_session=True, **options))
 
     def start_mesh(self, envoy: str) -> None:
         """The sidecar of web, at Curule's client agent, calls that of db, at Consul's."""
@@ -114,7 +115,7 @@ class Deployment:
 
     def migrate(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         """Runs a command against a Curule server that is up."""
-        server = next(agent for agent in self.new if agent.process and agent.process.poll() is None)
+        server = next(agent for agent in self.new if agent.process and not agent.process.has_ended())
         command = [self.curule, "migrate", *arguments, f"-http-addr={server.address}:8500", f"-token={TOKEN}"]
         return subprocess.run(command, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=1200)
 
@@ -122,9 +123,11 @@ class Deployment:
         return next(filter(None, (agent.get("operator/migration") for agent in self.new)), {"Phase": ""})
 
     def stop(self) -> None:
-        for program in self.programs:
-            program.terminate()
-        for program in self.programs:
-            program.wait(120)
-        for agent in self.agents:
-            agent.stop(kill=True)
+        try:
+            for program in self.programs:
+                program.stop(seconds=120)
+        finally:
+            kill_all(self.agents)
+
+        faults = [fault for program in self.programs for fault in program.faults()]
+        assert not faults, faults

@@ -6,6 +6,7 @@ import json
 import random
 import shutil
 import subprocess
+import sys
 import tempfile
 import time
 from collections import Counter
@@ -13,6 +14,8 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[1]))
 
 from agent import TOKEN, Agent, wait_until
 from deployment import GOSSIP_KEY, Deployment
@@ -96,7 +99,7 @@ class Run:
                 pool.submit(deployment.migrate, *command)
                 wait_until(f"the bridge logs {at!r}", lambda: at in log.read(), pause=0.002)
             time.sleep(delay)
-            bridge.stop(kill=True)
+            bridge.kill()
             time.sleep(DOWN_SECONDS)
             found = deployment.status()["Phase"]
             self.report(f"killed the bridge {delay:.2f} s after {at or 'nothing'!r}; then the phase was {found}", has_crash=True)
@@ -119,7 +122,7 @@ class Run:
         """For comparison: what applications notice when Consul's own leader crashes."""
         for _ in range(count):
             leader = next(server for server in self.deployment.old if f"{server.address}:8300" == self.client.get("status/leader"))
-            leader.stop(kill=True)
+            leader.kill()
             time.sleep(DOWN_SECONDS)
             self.report("killed Consul's leader", has_crash=True)
             self.deployment.start(leader)
@@ -160,7 +163,7 @@ class Run:
             deployment.agents.append(new)
             deployment.start(new)
             wait_until(f"{new.name} is fed", partial(new.get, "kv/stock/0/0?stale"))
-            self.consul_command(deployment.old[number], "leave")
+            self.leave(deployment.old[number])
             deployment.old[number] = new
         self.repeat("roll-back")
         self.report("went back to the new servers", has_crash=True)
@@ -170,7 +173,7 @@ class Run:
         deployment = self.deployment
         self.command("take-over")
         for old in deployment.old:
-            old.stop(kill=True)
+            old.kill()
             shutil.rmtree(old.data)
         for old in deployment.old:
             deployment.start(old)
@@ -201,13 +204,13 @@ class Run:
         assert [server.send("PUT", "catalog/register", newer)[0] for server in deployment.new] == [500] * 3
         self.kill_bridge("finish", "-accept-losses", at="no way back", delay=0.05)
         for server in deployment.old:
-            self.consul_command(server, "leave")
+            self.leave(server)
             self.report(f"{server.name} has left")
         wait_until("the migration ends", lambda: deployment.status()["Phase"] == "none")
         wait_until("newer features work", lambda: all(server.put("catalog/register", newer) for server in deployment.new))
         for server in deployment.new:
             server.stop()
-            server.start(deployment.curule, migrate_from_consul=False)
+            server.launch(deployment.curule, migrate_from_consul=False)
             wait_until("three servers are healthy", lambda: (health := server.get("operator/autopilot/health")) and health["FailureTolerance"] == 1)
             self.report(f"restarted {server.name}")
 
@@ -228,7 +231,7 @@ class Run:
         wait_until("the feed is complete", lambda: not any(server["Lag"] for server in deployment.status()["ConsulServers"]))
         peers = [{"id": (server.data / "node-id").read_text(), "address": f"{server.address}:8300"} for server in deployment.old]
         for server in deployment.new:
-            server.stop(kill=True)
+            server.kill()
         for server in deployment.old:
             server.stop()
             (server.data / "raft" / "peers.json").write_text(json.dumps(peers))
@@ -240,6 +243,10 @@ class Run:
             deployment.start(server)
         wait_until("Curule notices it", lambda: deployment.status()["Phase"] == "abandoned")
         wait_until("Curule's servers relay to Consul", lambda: all(server.get("kv/revived") for server in deployment.new))
+
+    def leave(self, agent: Agent) -> None:
+        agent.allow_exit()
+        self.consul_command(agent, "leave")
 
     def consul_command(self, agent: Agent, name: str, *arguments: str) -> None:
         command = [self.deployment.consul, name, f"-http-addr={agent.address}:8500", f"-token={TOKEN}", *arguments]

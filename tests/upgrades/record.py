@@ -6,12 +6,16 @@
 import argparse
 import re
 import subprocess
+import sys
 import tarfile
 import tempfile
 import time
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
 from agent import TOKEN, Agent, wait_until
+from harness.agents import kill_all
 from workload import Workload
 
 # The leader removes tombstones after 15 minutes. No setting changes that.
@@ -34,20 +38,20 @@ def follow(agent: Agent, binary: str, seed: int, first: int) -> None:
     address = agent.address.rsplit(".", 1)[0] + ".254"
     primary = Agent(agent.data.parent, "primary", address, server=True, bootstrap=True, datacenter="dc2", primary_datacenter="dc2")
     acl = {"enabled": True, "default_policy": "deny", "replace_on_join": True, "tokens": {"agent": TOKEN, "replication": TOKEN}}
-    primary.start(binary)
+    primary.launch(binary)
     try:
         wait_until("the primary leads", lambda: primary.get("acl/policies"))
         workload = Workload(primary, seed)
         for number in range(first, first + 5):
             # It finds all of these changes at once.
-            agent.stop(kill=True)
+            agent.kill()
             for _ in range(40):
                 workload.config_entry()
-            agent.start(binary, primary_datacenter="dc2", retry_join_wan=[address], acl=acl)
+            agent.launch(binary, primary_datacenter="dc2", retry_join_wan=[address], acl=acl)
             wait_until("it has caught up", lambda: (agent.get("acl/replication") or {}).get("InSync"))
             save(agent, number)
     finally:
-        primary.stop(kill=True)
+        primary.kill()
 
 
 def main() -> None:
@@ -65,8 +69,8 @@ def main() -> None:
         stated = re.search(r"feature level (\d+)", subprocess.check_output([options.binary, "version"], text=True))
         level = int(stated[1]) if stated else 0
         if level >= 6:
-            peer.start(options.binary)
-        agent.start(options.binary, connect={"enabled": True} | ({"enable_mesh_gateway_wan_federation": True} if level >= 6 else {}))
+            peer.launch(options.binary)
+        agent.launch(options.binary, connect={"enabled": True} | ({"enable_mesh_gateway_wan_federation": True} if level >= 6 else {}))
         try:
             wait_until("the server leads", lambda: agent.get("catalog/service/consul") and agent.get("acl/policies"))
             workload = Workload(agent, options.seed, peer if level >= 6 else None)
@@ -85,8 +89,7 @@ def main() -> None:
             if level >= 4:
                 follow(agent, options.binary, options.seed, options.states + 1)
         finally:
-            agent.stop(kill=True)
-            peer.stop(kill=True)
+            kill_all([agent, peer])
         with tarfile.open(options.output, "w:gz") as output:
             for name in ("raft", "states"):
                 output.add(agent.data / name, name, filter=lambda file: None if "snapshots" in file.name else file)

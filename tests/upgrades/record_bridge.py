@@ -8,12 +8,16 @@ import argparse
 import socket
 import struct
 import subprocess
+import sys
 import tarfile
 import tempfile
 import threading
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
 from agent import Agent, wait_until
+from harness.agents import kill_all
 from workload import Workload
 
 CONSUL, CURULE = "127.0.0.2", "127.0.0.3"
@@ -74,25 +78,24 @@ def main() -> None:
         old = Agent(home, "consul", CONSUL, server=True, bootstrap=True, raft_trailing_logs=5, ports={"grpc_tls": -1})
         new = Agent(home, "curule", CURULE, server=True, bootstrap=True, migrate_from_consul=True, retry_join=[CONSUL])
         try:
-            old.start(options.consul)
+            old.launch(options.consul)
             wait_until("Consul leads", lambda: old.get("catalog/service/consul") and old.get("acl/policies"))
             workload = Workload(old, 1)
             write(workload)
             # Consul then drops its log, so Curule gets a snapshot.
             assert old.send("GET", "snapshot")[0] == 200
-            new.start(options.curule)
+            new.launch(options.curule)
             wait_until("Curule waits", lambda: new.get("operator/migration"))
             for action in ("follow", "take-over", "roll-back", "take-over"):
                 migrate(new, action)
                 write(workload)
             assert new.put("kv/moved", b"yes")
             wait_until("Consul has the write", lambda: old.get("kv/moved?stale"))
-            new.stop(kill=True)
+            new.kill()
             (home / "exchanges").write_bytes(exchanges)
             (home / "consul.snap").write_bytes(old.send("GET", "snapshot?stale")[1])
         finally:
-            old.stop(kill=True)
-            new.stop(kill=True)
+            kill_all([old, new])
         with tarfile.open(options.output, "w:gz") as output:
             for path in (home / "exchanges", home / "consul.snap", new.data / "raft", new.data / "node-id"):
                 output.add(path, path.name)

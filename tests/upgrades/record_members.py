@@ -7,6 +7,7 @@ import argparse
 import json
 import re
 import subprocess
+import sys
 import tarfile
 import tempfile
 import urllib.request
@@ -14,7 +15,10 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
 from agent import wait_until
+from harness.processes import Process
 
 SERVER = "127.0.22.1"
 
@@ -32,11 +36,11 @@ class Cluster:
     def order(self, group: str, command: str, *words: str) -> str:
         return self.run(group, command, f"-http-addr={SERVER}:8500", "-token-file=admin.token", *words)
 
-    def start(self, name: str, address: str, command: str, *words: str) -> "subprocess.Popen[bytes]":
+    def start(self, name: str, address: str, command: str, *words: str) -> Process:
         self.run("cluster", command, f"-node={name}", f"-bind={address}", f"-config-dir={name}", f"-data-dir={name}/data", *words)
         arguments = [self.binary, "agent", f"-config-dir={name}", f"-client={address}"]
-        agent = self.agents.enter_context(subprocess.Popen(arguments, cwd=self.home, stdout=subprocess.DEVNULL))
-        self.agents.callback(agent.kill)
+        agent = Process(arguments, self.home / f"{name}.log", cwd=self.home)
+        self.agents.callback(agent.close)
         return agent
 
     def get(self, path: str) -> Any:

@@ -13,12 +13,15 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import nullcontext
+from contextlib import ExitStack, nullcontext
 from pathlib import Path
 from typing import Any
 
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
 from agent import Agent, wait_until
 from application import Application
+from harness.agents import kill_all
 from workload import Workload
 
 # The followers are alike, so these are all the orders.
@@ -135,7 +138,7 @@ def roll(cluster: Cluster, load: Load, order: Sequence[str], binary: str, **conf
         load.await_progress()
         with load.application.without_agent() if role == "client" else nullcontext():
             agent.stop()
-            agent.start(binary, **config)
+            agent.launch(binary, **config)
             cluster.await_health()
         if role != "client":
             cluster.elect(agent)
@@ -143,34 +146,36 @@ def roll(cluster: Cluster, load: Load, order: Sequence[str], binary: str, **conf
             cluster.elect(leader)
 
 
+def upgrade(cluster: Cluster, load: Load, order: Sequence[str], old: str, new: str, goes_back: bool) -> None:
+    if goes_back:
+        roll(cluster, load, order, new, max_feature_level=1)
+        cluster.await_equal_states()
+        roll(cluster, load, order, old)
+    roll(cluster, load, order, new)
+    latest = int(cluster.servers[0].get("agent/self")["Stats"]["curule"]["supported_feature_level"])
+    wait_until("the level has risen", lambda: cluster.report().get("FeatureLevel") == latest)
+    load.await_progress()
+    load.finish()
+    cluster.await_equal_states()
+
+
 def run(number: int, old: str, new: str) -> bool:
     goes_back, order = number == len(ORDERS), ORDERS[number % len(ORDERS)]
     name, began = ", ".join(order) + (", and back" if goes_back else ""), time.monotonic()
     home = Path(tempfile.mkdtemp(prefix="curule-upgrade-"))
-    cluster, load = Cluster(home, number), None
+    cluster = Cluster(home, number)
     try:
-        for agent in cluster.agents:
-            agent.start(old)
-        cluster.await_health()
-        load = Load(cluster, number)
-        if goes_back:
-            roll(cluster, load, order, new, max_feature_level=1)
-            cluster.await_equal_states()
-            roll(cluster, load, order, old)
-        roll(cluster, load, order, new)
-        latest = int(cluster.servers[0].get("agent/self")["Stats"]["curule"]["supported_feature_level"])
-        wait_until("the level has risen", lambda: cluster.report().get("FeatureLevel") == latest)
-        load.await_progress()
-        load.finish()
-        cluster.await_equal_states()
+        with ExitStack() as ends:
+            ends.callback(kill_all, cluster.agents)
+            for agent in cluster.agents:
+                agent.launch(old)
+            cluster.await_health()
+            load = Load(cluster, number)
+            ends.callback(load.stopped.set)
+            upgrade(cluster, load, order, old, new, goes_back)
     except Exception as error:
         print(f"FAILED: {name}: {error!r}; the logs are in {home}", flush=True)
         return False
-    finally:
-        if load:
-            load.stopped.set()
-        for agent in cluster.agents:
-            agent.stop(kill=True)
     shutil.rmtree(home)
     discovery = f"{load.application.deployments} deployments, {load.application.failed_lookups} failed lookups"
     print(f"passed: {name} ({len(load.acknowledged)} increments, {discovery}, {time.monotonic() - began:.0f} s)", flush=True)
