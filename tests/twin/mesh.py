@@ -7,15 +7,15 @@ import http.client
 import http.server
 import json
 import os
-import subprocess
 import threading
-import time
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 from deployment import START_TIMEOUT_S, TIMEOUT_S, Broken, Response, crashes
 from features import ORDER, Entries
+from harness.agents import LoopbackAgent
+from harness.processes import Process
+from harness.waiting import Wait
 
 APPS = {"api-v1": 8001, "api-v2": 8002, "other": 8003, "api-far": 8004, "other-far": 8006, "web": 8005}
 UPSTREAM_PORT = 9000
@@ -23,6 +23,8 @@ PASSING = {"Name": "up", "TTL": "24h", "Status": "passing"}
 # Envoy spends most of its time for a new cluster on naming statistics.
 FEW_STATS = json.dumps({"stats_config": {"stats_matcher": {"inclusion_list": {"patterns": [{"prefix": "server"}]}}}})
 REQUESTS_PER_PATH = 16
+
+wait_until = Wait(START_TIMEOUT_S, 0.2, (OSError, ValueError)).until
 
 
 class App(http.server.BaseHTTPRequestHandler):
@@ -48,16 +50,6 @@ def start_apps() -> None:
         threading.Thread(target=server.serve_forever, args=(60,), daemon=True).start()
 
 
-def wait_until(what: str, is_so: Callable[[], object]) -> None:
-    deadline = time.monotonic() + START_TIMEOUT_S
-    while time.monotonic() < deadline:
-        with contextlib.suppress(OSError, ValueError):
-            if is_so():
-                return
-        time.sleep(0.2)
-    raise Broken(f"gave up waiting until {what}")
-
-
 def send(address: str, method: str, path: str, body: Any = None) -> Response:
     with contextlib.closing(http.client.HTTPConnection(address, 8500, timeout=TIMEOUT_S)) as connection:
         connection.request(method, f"/v1/{path}", None if body is None else json.dumps(body))
@@ -76,7 +68,7 @@ class Mesh:
         self.binary, self.folder, self.near, self.far = os.path.abspath(binary), folder, f"{network}.1", f"{network}.2"
         self._written: list[str] = []
         self._has_failed = False
-        self._processes: dict[str, subprocess.Popen[bytes]] = {}
+        self._processes: list[Process] = []
         folder.mkdir()
         for datacenter, address in (("near", self.near), ("far", self.far)):
             self._start_server(datacenter, address)
@@ -89,29 +81,21 @@ class Mesh:
         self.trust_domain: str = must(self.near, "GET", "connect/ca/roots")["TrustDomain"]
 
     def _spawn(self, name: str, *arguments: str) -> None:
-        with (self.folder / f"{name}.log").open("wb") as log:
-            self._processes[name] = subprocess.Popen([self.binary, *arguments], stdout=log, stderr=log)
+        self._processes.append(Process([self.binary, *arguments], self.folder / f"{name}.log"))
 
     def crashes(self) -> list[str]:
-        return crashes(self._processes, self.folder)
+        return crashes(self._processes)
 
     def _start_server(self, datacenter: str, address: str) -> None:
-        config = self.folder / f"{datacenter}.json"
         settings = {
             "server": True,
             "bootstrap_expect": 1,
             "datacenter": datacenter,
-            "node_name": datacenter,
-            "bind_addr": address,
-            "client_addr": address,
-            "data_dir": str(self.folder / datacenter),
             "log_level": "error",
             "ports": {"grpc": 8502, "grpc_tls": 8503},
             "performance": {"raft_multiplier": 1},
-            "disable_update_check": True,
         }
-        config.write_text(json.dumps(settings))
-        self._spawn(datacenter, "agent", f"-config-file={config}")
+        self._processes.append(LoopbackAgent(self.folder, datacenter, address, **settings).launch(self.binary))
         wait_until(f"{datacenter} has a CA", lambda: must(address, "GET", "connect/ca/roots")["Roots"])
 
     def _peer(self) -> bool:

@@ -4,25 +4,19 @@ from __future__ import annotations
 
 import dataclasses
 import itertools
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 from deployment import START_TIMEOUT_S, Broken, Deployment, Pending
+from harness.waiting import Wait
 from operations import Op
 
 COMMANDS = ("compare", "take-over", "roll-back", "take-over", "finish")
 """One for each run. The next run begins with a new deployment."""
 CONFIG = {"autopilot": {"server_stabilization_time": "1s"}}
 
-
-def wait_until(what: str, is_so: Callable[[], object]) -> None:
-    deadline = time.monotonic() + START_TIMEOUT_S
-    while not is_so():
-        if time.monotonic() > deadline:
-            raise Broken(f"gave up waiting until {what}")
-        time.sleep(0.005)
+wait_until = Wait(START_TIMEOUT_S, pause=0.005).until
 
 
 def without_tag_override(op: Op) -> Op:

@@ -1,4 +1,4 @@
-"""Prints the rules as the table of docs/consul/compatibility.md: `python3 -m known.table` in tests/twin."""
+"""Prints the table of docs/consul/compatibility.md: `PYTHONPATH=.. python3 -m known.table` in tests/twin."""
 
 from __future__ import annotations
 

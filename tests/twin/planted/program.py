@@ -46,5 +46,4 @@ class ProgramTest(unittest.TestCase):
 
 def log_panic(folder, name):
     with (folder / f"{name}.log").open("a") as log:
-        # The agent writes from its own position, so it would overwrite the start of the file.
-        log.write("\n" * 100_000 + "thread 'main' panicked at planted.rs:1:1\n")
+        log.write("thread 'main' panicked at planted.rs:1:1\n")

@@ -2,11 +2,13 @@
 
 import dataclasses
 import itertools
+import signal
 
 import dnswire
 import promises
 import twin
 from deployment import Deployment, Response
+from harness.waiting import Wait
 from operations import Op
 from program import CURULE, ProgramTest, log_panic
 from side import Side
@@ -146,8 +148,8 @@ class Twin(ProgramTest):
         def crash(_, campaign, *rest):
             subject = campaign.pair.subject.deployment
             log_panic(subject.folder, "server")
-            subject._processes["client"].kill()
-            subject._processes["client"].wait()
+            subject._processes["client"].signal(signal.SIGKILL)
+            Wait(60).until("it ends", subject._processes["client"].has_ended)
 
         self.plant(twin.Campaign, "one_run", crash)
         self.finds([PUT], "subject: server has panicked", "subject: client has ended")
