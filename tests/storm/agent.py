@@ -14,13 +14,13 @@ from pathlib import Path
 from typing import Any
 
 from api import Api
+from harness.processes import Process
 from history import Call, Crash, History, now, say
 from shim import Shim
 
 DISK_SIZE = "64m"
 # `RestartSec` of the shipped unit.
 RESTART_PAUSE = 2
-CRASH_SIGNALS = (signal.SIGABRT, signal.SIGSEGV, signal.SIGBUS, signal.SIGILL)
 
 
 class Agent:
@@ -41,7 +41,7 @@ class Agent:
         self.shim = Shim(shim, self.folder / "shim", self.disk)
         self.log_is_read = threading.Event()
         self.log_is_read.set()
-        self.process: subprocess.Popen[bytes] | None = None
+        self.process: Process | None = None
         self._lock = threading.RLock()
         self._holds = 0
         # This process was asked to exit, or has started during a fault that may prevent that.
@@ -74,11 +74,11 @@ class Agent:
             return new.replace(self.folder / "config.json")
 
     def start(self) -> None:
-        with self._lock, self.log.open("ab") as log:
+        with self._lock:
             command = [str(self.binary), "agent", f"-config-file={self.write_config()}"]
             command += [f"-config-dir={self.etc}"] if self.etc.exists() else []
             environment = {**self.shim.environment, "STORM_ADDRESS": self.address, "TOKIO_WORKER_THREADS": "2"}
-            self.process = subprocess.Popen(command, env=environment, stdout=self._output, stderr=log)
+            self.process = Process(command, self.log, env=environment, stdout=self._output)
             self._exited = None
             self.may_exit = self._start_may_fail
 
@@ -97,40 +97,40 @@ class Agent:
     def supervise(self) -> None:
         """Starts the process again if it has exited by itself a while ago."""
         with self._lock:
-            if self._holds or not self.process or (code := self.process.poll()) is None:
+            if self._holds or not self.process or not self.process.has_ended():
                 return
             if self._exited is None:
-                self._exited = now()
-                say(f"{self.name} has exited with {code}")
-                if -code in CRASH_SIGNALS:
-                    self.history.add(Crash(Call(now(), now(), self.name), signal.Signals(-code).name))
-                elif not self.may_exit:
-                    self.history.add(Crash(Call(now(), now(), self.name), f"it has exited with {code}"))
+                say(f"{self.name} has exited with {self.process.exit_code()}")
+                self._judge_exit(self.process)
             elif now() > self._exited + RESTART_PAUSE:
                 self.start()
+
+    def _judge_exit(self, process: Process) -> None:
+        with self._lock:
+            if self._exited is None:
+                self._exited = now()
+                process.may_end |= self.may_exit
+                if fault := process.exit_fault():
+                    self.history.add(Crash(Call(now(), now(), self.name), f"it {fault}"))
 
     def send_signal(self, number: signal.Signals) -> None:
         with self._lock:
             if self.process:
-                self.process.send_signal(number)
+                self.process.signal(number)
 
-    def send_signal_and_wait(self, number: signal.Signals = signal.SIGKILL) -> None:
-        with self._lock:
-            if self.process:
-                self.process.send_signal(number)
-                self.process.wait()
+    def end(self, number: signal.Signals = signal.SIGKILL) -> None:
+        """An exit since the supervisor's last look is a crash too."""
+        if process := self.process:
+            with suppress(subprocess.TimeoutExpired):
+                process.stop(number, seconds=15)
+            process.kill()
+            self._judge_exit(process)
 
     def hold(self, number: signal.Signals = signal.SIGKILL) -> None:
         """Ends the process. It stays down until each `hold` has had its `release`."""
         with self._lock:
             self._holds += 1
-            process = self.process
-        if process:
-            process.send_signal(number)
-            with suppress(subprocess.TimeoutExpired):
-                process.wait(15)
-            process.kill()
-            process.wait()
+        self.end(number)
 
     def release(self) -> None:
         with self._lock:

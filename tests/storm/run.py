@@ -18,6 +18,7 @@ from checks import lookups
 from cluster import Cluster, Overdue
 from faults import FAULTS
 from faults.fault import Target
+from harness import logs
 from history import Call, Crash, OldRelease, now, say
 from load.permanent import find_everywhere
 from recovery import await_recovery, hides
@@ -170,7 +171,7 @@ def has_had_load(cluster: Cluster) -> None:
 
 def keep_evidence(cluster: Cluster) -> None:
     """The disks vanish with the namespaces."""
-    for agent in cluster.agents:
+    for agent in cluster.agents + cluster.retired:
         agent.hold()
         agent.log_is_read.set()
     shutil.rmtree(cluster.images.folder)
@@ -178,7 +179,6 @@ def keep_evidence(cluster: Cluster) -> None:
         if agent.data.exists():
             shutil.copytree(agent.data, agent.folder / "data", ignore=shutil.ignore_patterns("reserve"))
         shutil.rmtree(agent.folder / "image", ignore_errors=True)
-        lines = agent.log.read_text(errors="replace").splitlines()
-        if panic := next((line for line in lines if "panicked at" in line), None):
+        if panic := logs.panic_in(logs.read(agent.log)):
             cluster.history.add(Crash(Call(now(), now(), agent.name), panic))
     cluster.history.save(cluster.home / "history.jsonl")

@@ -12,6 +12,8 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
 from faults import BY_HAND, FAULTS, MANAGED
 from run import run
 from schedule import Schedule, plan, single

@@ -177,7 +177,7 @@ class Joins(MemberFault):
         try:
             self.cluster.patience(60).until(partial(host.api.must, "GET", "operator/cluster", token=token))
         finally:
-            host.send_signal_and_wait()
+            host.end()
         return was_killed
 
     def _join(self, host: Agent, dying: dict[str, str]) -> bool:
