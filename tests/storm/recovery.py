@@ -1,7 +1,5 @@
 """After the faults, everything must work again on every agent, without an operator."""
 
-import hashlib
-import json
 import socket
 import ssl
 import time
@@ -11,7 +9,7 @@ from functools import partial
 
 from api import HTTPS_PORT, Api, Problem, require
 from cluster import Cluster
-from history import Call, Dump, Recovered, now
+from history import Call, Recovered, now
 from load.external import external_entry, listen, tcp_check
 from load.ledger import read_ledger
 from load.permanent import find_everywhere
@@ -19,10 +17,10 @@ from load.services import agent_entry, catalog_entry
 from load.tokens import TOKEN
 from load.worker import new_address
 from patience import Patience
+from tables import TABLES, have_equal_data
 from threads import Threads
 
 LIMIT = 60
-TABLES = ("kv/?recurse", "catalog/nodes?", "health/state/any?", "catalog/services?", "session/list?", "acl/tokens?")
 
 
 def await_recovery(cluster: Cluster, dead: frozenset[str] = frozenset()) -> None:
@@ -45,12 +43,13 @@ def await_recovery(cluster: Cluster, dead: frozenset[str] = frozenset()) -> None
         patience.on_each(apis, has_valid_certificates)
         patience.on_each(apis, partial(hides, "web", dead))
         patience.until(partial(has_no_unsynced_instances, first.api))
-        patience.on_each((server.api for server in cluster.servers), partial(has_snapshot, last_index))
+        servers = [server.api for server in cluster.servers]
+        patience.on_each(servers, partial(has_snapshot, last_index))
         find_everywhere(cluster, patience)
         cluster.gate.admit_only([])
         try:
             for table in TABLES:
-                patience.until(partial(have_equal_data, cluster, table))
+                patience.until(partial(have_equal_data, cluster.history, servers, table))
         finally:
             cluster.gate.admit_all()
         cluster.history.add(recovered)
@@ -185,12 +184,3 @@ def has_valid_certificates(api: Api) -> None:
 def has_snapshot(index: int, api: Api) -> None:
     newest = raft_figure(api, "last_snapshot_index")
     require(newest >= index, f"{api.name} takes no snapshots: its newest is at {newest}, and its log past {index}")
-
-
-def have_equal_data(cluster: Cluster, table: str) -> None:
-    digests = {}
-    for server in cluster.servers:
-        reply = server.api.must("GET", f"{table}&stale")
-        digests[server.name] = hashlib.sha256(json.dumps(reply.json(), sort_keys=True).encode()).hexdigest()[:12]
-        cluster.history.add(Dump(reply.call, table, reply.index, digests[server.name]))
-    require(len(set(digests.values())) == 1, f"the servers have different data in /v1/{table}: {digests}")

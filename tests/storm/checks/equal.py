@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from checks.rule import Rule, Verdict
 from history import Dump, History
 
-# More load adds no cases. One recovery compares six tables on at least three servers, which gives 12.
+# More load adds no cases. One recovery compares seven views on at least three servers, which gives 14.
 COPIES = Rule("copies of a table", 6)
 RULES = (COPIES,)
 
