@@ -21,6 +21,7 @@ from gate import Gate
 from history import Call, History, Usage, Wait, now, say
 from images import Images
 from patience import Patience
+from starvation import Starvation
 
 BACKUP_SECONDS, BACKUPS_KEPT = 8, 3
 # The address of the services without an agent.
@@ -115,7 +116,7 @@ class Cluster:
         self.gate = Gate([agent.api for agent in self.agents])
         self.has_had_wrong_clocks = False
         self._numbers = itertools.count(1)
-        self._starved = defaultdict[Agent, float](float)
+        self._starved = defaultdict[Agent, Starvation](Starvation)
         self._unused_hosts = iter(range(100, 255))
 
     def _agent(self, name: str, address: str, is_server: bool, binary: Path) -> Agent:
@@ -183,15 +184,19 @@ class Cluster:
                 agent.supervise()
                 if tick % 4 == 0:
                     waits = usage.cpu_waits(agent)
-                    self._starved[agent] += max([0, *(wait - waited.get(key, 0) for key, wait in waits.items())])
+                    longest = max([0, *(wait - waited.get(key, 0) for key, wait in waits.items())])
+                    self._starved[agent].waits.append((now(), longest))
                     waited.update(waits)
                 if tick % 10 == 0:
                     for resource, amount in usage.measure(agent).items():
                         self.history.add(Usage(Call(now(), now(), agent.name), resource, amount))
 
     def patience(self, seconds: float) -> Patience:
-        before = self._starved.copy()
-        return Patience(seconds, lambda: max(self._starved[agent] - before[agent] for agent in self.agents))
+        start = now()
+        return Patience(seconds, lambda: max(self._starved[agent].since(start) for agent in self.agents))
+
+    def starved_nodes(self) -> set[str]:
+        return {agent.node_name for agent in self.agents if self._starved[agent].is_severe(now())}
 
     @contextmanager
     def within(self, seconds: float, what: str) -> Iterator[Patience]:

@@ -7,6 +7,7 @@ from typing import Any
 from agent import Agent
 from api import RECOVERY_TOKEN, require
 from cluster import Cluster
+from history import say
 
 PATH = "operator/doctor"
 TIMEOUT = 20
@@ -30,12 +31,32 @@ def names(symptoms: Set[str], asked: Sequence[Agent]) -> None:
     require(found & symptoms, f"it reports {sorted(found)}, but none of {sorted(symptoms)}")
 
 
-def is_silent(agent: Agent) -> None:
+def is_excused(finding: Any, starved: Set[str]) -> bool:
+    """An agent without CPU time is right to report late checks. Only the text tells that from a lack of files."""
+    code, cause = finding["Code"], finding["Cause"]
+    if code == "clients_report" and cause.startswith("checks_late "):
+        # Gossip lacks the reason, but each client agent is also asked itself.
+        return set(cause.rpartition(": ")[2].split(", ")) <= starved
+    return code == "checks_late" and "the process is busy" in cause and finding["Node"] in starved
+
+
+def complaints(found: Any, starved: Set[str]) -> list[str]:
+    if found["Status"] != "ok" and not found["Findings"]:
+        return [f"{found['Status']}: {found['Unchecked']}"]
+
+    findings = [finding for finding in found["Findings"] if not is_excused(finding, starved)]
+    return [*(f"{one['Code']} {one['Node']}: {one['Cause']}" for one in findings), *map(str, found["Unchecked"])]
+
+
+def is_silent(cluster: Cluster, agent: Agent) -> None:
     found = report(agent)
-    findings = [f"{finding['Code']} {finding['Node']}: {finding['Cause']}" for finding in found["Findings"]]
-    require(found["Status"] == "ok", f"{agent.name} reports {findings or found['Unchecked']}")
+    wrong = complaints(found, cluster.starved_nodes())
+    require(not wrong, f"{agent.name} reports {wrong}")
+
+    for finding in found["Findings"]:
+        say(f"a busy machine excuses a finding at {agent.name}: {finding['Cause']}")
 
 
 def expect_silence(cluster: Cluster) -> None:
-    attempts = (partial(is_silent, agent) for agent in cluster.agents)
+    attempts = (partial(is_silent, cluster, agent) for agent in cluster.agents)
     cluster.expect("doctor is silent", *attempts, seconds=SILENT_AFTER)
