@@ -7,7 +7,7 @@ cat >root/etc/systemd/system/page.service <<EOF
 SuccessAction=exit
 FailureAction=exit
 [Service]
-Environment=REPOSITORY=/mnt
+Environment=REPOSITORY=/mnt PAGE_LOG=/page.log
 WorkingDirectory=/root
 ExecStart=/bin/bash page.sh
 StandardOutput=append:/page.log

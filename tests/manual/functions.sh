@@ -1,8 +1,18 @@
 #!/bin/bash
 # Functions for the hidden `<!-- test` blocks of the manual. Each page runs as one script, after this file.
 # REPOSITORY is the checkout. The working directory is the page's own.
+# An agent that panics, or ends without being asked to, fails the page.
 set -eu
-trap stop_all EXIT
+
+export PAGE_PID=$$ PAGE_NOTES=$PWD/.page PAGE_BINARY
+mkdir -p "$PAGE_NOTES/agents" "$PAGE_NOTES/bin"
+touch "$PAGE_NOTES/errors"
+# A fresh Debian has no binary yet. There, systemd runs the agent.
+if PAGE_BINARY=$(command -v curule); then
+    ln -s "$REPOSITORY/tests/manual/curule.sh" "$PAGE_NOTES/bin/curule"
+    PATH=$PAGE_NOTES/bin:$PATH
+fi
+trap finish_page EXIT
 
 # Repeats a command line until it succeeds, for about a minute.
 eventually() {
@@ -31,12 +41,51 @@ start_agent() {
     wait_for_leader
 }
 
-# Kills the page's background jobs.
+# Notes the last job as the agent $1. `curule agent` does that by itself.
+note_agent() {
+    echo "$1" >"$PAGE_NOTES/agents/$!"
+}
+
+# Waits for the end of the agent whose arguments contain $1. A page calls it after it has stopped that agent.
+wait_for_exit() {
+    local note
+    note=$(grep -rlF -e "$1" "$PAGE_NOTES/agents")
+    eventually "! kill -0 ${note##*/}"
+    rm "$note"
+}
+
+# Kills the page's background jobs, and notes the agents that have ended before.
 stop_all() {
+    local note
+    for note in "$PAGE_NOTES"/agents/*; do
+        [ -f "$note" ] || continue
+        kill -0 "${note##*/}" 2>/dev/null || echo "$(cat "$note") has ended by itself" >>"$PAGE_NOTES/errors"
+    done
+
     for job in $(jobs -p); do
         kill -9 "$job" 2>/dev/null || true
     done
     wait
+    rm -f "$PAGE_NOTES"/agents/*
+}
+
+finish_page() {
+    set +x
+    stop_all
+
+    # `boot.sh` sets PAGE_LOG. It has the errors of the agents that systemd has not started.
+    if [ -n "${PAGE_LOG:-}" ]; then
+        journalctl --sync
+        { journalctl -u consul -o cat && cat "$PAGE_LOG"; } >>"$PAGE_NOTES/errors"
+    else
+        cat "$PAGE_NOTES/errors" >&2
+    fi
+
+    # systemd restarts an agent that has ended by itself.
+    local faults='panicked at|has ended by itself|Scheduled restart job|status=[0-9]+/(ABRT|SEGV|BUS|ILL)'
+    if grep -aE -C 5 "$faults" "$PAGE_NOTES/errors" >&2; then
+        exit 1
+    fi
 }
 
 # Installs the package and configures a single server. For pages that run in a fresh Debian.
