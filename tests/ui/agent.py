@@ -30,7 +30,6 @@ class Agent:
         self.port = free_port()
         self.serf = free_port()
         self.data = tempfile.TemporaryDirectory()
-        self.logs = tempfile.TemporaryDirectory()
         ports = {"http-port": self.port, "dns-port": -1, "grpc-port": -1, "serf-lan-port": self.serf}
         ports |= {name: free_port() for name in ("server-port", "serf-wan-port")}
         self.flags = [*mode, f"-node={node}", f"-data-dir={self.data.name}"]
@@ -61,7 +60,7 @@ class Agent:
 
     def launch(self) -> None:
         command = [os.environ["CURULE_BIN"], "agent", *self.flags]
-        self.process = Process(command, Path(self.logs.name, f"{self.node}.log"))
+        self.process = Process(command, Path(self.data.name, f"{self.node}.log"))
 
     def wait(self) -> None:
         """Until its node is in the catalog."""
