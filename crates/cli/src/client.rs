@@ -27,6 +27,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::Mutex;
 
 use crate::Environment;
+use crate::credentials::{Secret, is_rereadable, read_token, token, token_file};
 
 /// The flags that say how to reach the agent.
 pub const CLIENT: &[Flag] = &[
@@ -82,16 +83,6 @@ const ERROR_BYTES_MAX: usize = 1 << 20;
 
 /// How many redirects Go's client follows.
 const REDIRECTS_MAX: u32 = 10;
-
-/// A token, or a user and password: sent, never shown.
-#[derive(Clone)]
-struct Secret(String);
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("(hidden)")
-    }
-}
 
 #[derive(Clone, Debug)]
 enum Target {
@@ -220,36 +211,6 @@ impl Settings {
         let Ok(url) = Url::parse(&format!("{scheme}://{host}")) else { return Ok(None) };
         self.proxies.choose(&url).map_err(|error| error.to_string())
     }
-}
-
-/// The token. In order of precedence: `-token-file`, `-token`, `CONSUL_HTTP_TOKEN_FILE`, `CONSUL_HTTP_TOKEN`.
-fn token(parsed: &Parsed, environment: &Environment) -> Result<Option<Secret>, String> {
-    let from_file = token_file(parsed, environment).map(|file| read_token(&file)).transpose()?.flatten();
-    let plain = filled(parsed.given("token")).or_else(|| filled(environment.get("CONSUL_HTTP_TOKEN")));
-    Ok(from_file.or(plain.map(Secret)))
-}
-
-fn token_file(parsed: &Parsed, environment: &Environment) -> Option<String> {
-    let has_token_flag = filled(parsed.given("token")).is_some();
-    let variable = environment.get("CONSUL_HTTP_TOKEN_FILE").filter(|_| !has_token_flag);
-    filled(parsed.given("token-file")).or_else(|| filled(variable))
-}
-
-/// `None` if the file is empty.
-fn read_token(file: &str) -> Result<Option<Secret>, String> {
-    let text = std::fs::read(file)
-        .map_err(|error| format!("Error loading token file {file} : open {file}: {}", go::reason(&error)))?;
-    let text = hcl::decode(&text).map_err(|error| format!("Error loading token file {file} : {error}"))?;
-    Ok(filled(Some(text.trim())).map(Secret))
-}
-
-fn filled(value: Option<impl Into<String>>) -> Option<String> {
-    value.map(Into::into).filter(|value| !value.is_empty())
-}
-
-/// A pipe can be read only once, and a second read might block.
-fn is_rereadable(path: impl AsRef<std::path::Path>) -> bool {
-    path.as_ref().is_file() || path.as_ref().is_dir()
 }
 
 /// A body as it is sent.

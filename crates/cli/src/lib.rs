@@ -14,6 +14,7 @@ pub mod commands;
 mod config_entry;
 pub mod connect;
 mod coordinate;
+mod credentials;
 mod debug;
 pub mod event;
 mod feature_gate;

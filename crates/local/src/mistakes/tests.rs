@@ -1,3 +1,5 @@
+//! Each mistake is found, in an agent's records and in the catalog.
+
 use std::sync::Arc;
 
 use acl::AllowAll;
