@@ -129,7 +129,7 @@ fn with_real_agents(steps: &mut Steps, file: &str, start: &str, binary: &Path) -
         .env("CURULE_BINARY", absolute("target/debug/curule")?)
         .env("OTHER_BINARY", binary)
         .env("START_OTHER", &script);
-    run(tests.env("PYTHONPATH", "tests/upgrades").env("no_proxy", "*").env_remove("CONSUL_HTTP_ADDR"))
+    run(tests.env("PYTHONPATH", "tests/upgrades:tests").env("no_proxy", "*").env_remove("CONSUL_HTTP_ADDR"))
 }
 
 /// A script that passes its arguments to this command line.

@@ -18,6 +18,8 @@ use crate::step::{agent_binary, run, succeeds};
 pub(crate) const CLIENTS: [(&str, &[&str]); 2] =
     [("python-consul", &["python-consul==1.1.0", "requests"]), ("py-consul", &["py-consul==1.8.0", "requests"])];
 
+/// The folder with the package `harness`.
+pub(crate) const SEARCH_PATH: &str = "tests";
 const UNITTEST: [&str; 5] = ["-B", "-m", "unittest", "discover", "-s"];
 const GRPC_LIBRARIES: &str = "tests/python/proxyless/libraries";
 
@@ -48,7 +50,7 @@ pub(crate) fn grpc_environment() -> Result<PathBuf> {
 /// The tests in a suite's folder `unit`. They need no package and no agent.
 pub(crate) fn unit_tests(name: &str, suite: &str) -> Job {
     let mut tests = Command::new("python3");
-    tests.args(UNITTEST).args([&format!("{suite}/unit"), "-t", suite]);
+    tests.env("PYTHONPATH", SEARCH_PATH).args(UNITTEST).args([&format!("{suite}/unit"), "-t", suite]);
     Job::tests(name, tests)
 }
 
@@ -60,7 +62,7 @@ pub(crate) fn isolated_tests(python: &Path, folder: &str) -> Result<Command> {
 }
 
 fn with_own_agents(mut python: Command, folder: &str) -> Result<Command> {
-    python.args(UNITTEST).arg(folder).env("CURULE_BINARY", agent_binary()?);
+    python.env("PYTHONPATH", SEARCH_PATH).args(UNITTEST).arg(folder).env("CURULE_BINARY", agent_binary()?);
     python.env("no_proxy", "*").env_remove("CONSUL_HTTP_ADDR").env_remove("CONSUL_HTTP_TOKEN");
     Ok(python)
 }
@@ -114,12 +116,12 @@ fn grpc_for_go() -> Result<PathBuf> {
     Ok(program)
 }
 
-/// The main job with py-consul and on a bad disk, and the gRPC libraries.
+/// The main job with py-consul and on a bad disk, the gRPC libraries, and the package that all suites share.
 pub(crate) fn others() -> Result<Vec<Job>> {
     let [_, (name, packages)] = CLIENTS;
     let mut jobs = with_each_agent(name, &environment(name, packages, "consul, requests")?);
 
-    jobs.extend([on_bad_disk()?, grpc_libraries()?]);
+    jobs.extend([on_bad_disk()?, grpc_libraries()?, harness()?]);
     Ok(jobs)
 }
 
@@ -139,7 +141,7 @@ fn with_each_agent(client: &str, python: &Path) -> Vec<Job> {
 /// `start_agent` gets an empty directory.
 fn flows(name: &str, python: &Path, folder: &str, start_agent: impl FnOnce(&Path) -> Agent + Send + 'static) -> Job {
     let mut tests = Command::new(python);
-    tests.args(UNITTEST).arg(folder).env("CURULE_ROOT", ROOT);
+    tests.env("PYTHONPATH", SEARCH_PATH).args(UNITTEST).arg(folder).env("CURULE_ROOT", ROOT);
 
     let job = Job::new(name, move |tally| {
         let dir = tempfile::tempdir().context("no temporary directory")?;
@@ -147,6 +149,11 @@ fn flows(name: &str, python: &Path, folder: &str, start_agent: impl FnOnce(&Path
         tally.run(tests.env("CONSUL_HTTP_ADDR", agent.http.to_string()))
     });
     job.costing(Load::Light, 30)
+}
+
+fn harness() -> Result<Job> {
+    let tests = with_own_agents(Command::new("python3"), "tests/harness/unit")?;
+    Ok(Job::tests("a panic or an exit of an agent fails each suite", tests).costing(Load::Medium, 30))
 }
 
 /// This test mounts a small disk, and slows it down with `strace`.
@@ -168,18 +175,19 @@ pub(crate) fn lint() -> Result<Job> {
     let python = environment("lint", &["mypy==1.18.2", "ruff==0.14.0"], "mypy, ruff")?;
     let module = |arguments: &str| {
         let mut command = Command::new(&python);
-        command.arg("-m").args(arguments.split(' '));
+        command.env("MYPYPATH", SEARCH_PATH).arg("-m").args(arguments.split(' '));
         command
     };
 
     let lints = [
+        "mypy --strict tests/harness",
         "mypy --strict --ignore-missing-imports crates/xds/api tests/upgrades tests/elections",
         "mypy --strict --exclude tests/twin/(unit|planted) tests/twin",
         "mypy --strict --exclude tests/storm/unit tests/storm",
         "mypy --strict --ignore-missing-imports tests/everyday",
         "ruff check --no-cache tests/twin tests/storm tests/python/bad_disk tests/python/proxyless tests/platforms",
-        "ruff check --no-cache tests/everyday",
-        "ruff format --no-cache --check tests/twin tests/storm tests/everyday tests/platforms",
+        "ruff check --no-cache tests/everyday tests/harness",
+        "ruff format --no-cache --check tests/twin tests/storm tests/everyday tests/harness tests/platforms",
     ];
     Ok(Job::commands("types and lints of the Python programs", lints.map(module)).costing(Load::Medium, 30))
 }

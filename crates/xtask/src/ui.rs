@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result};
 
 use crate::install::{install, unpack};
-use crate::python::environment;
+use crate::python::{SEARCH_PATH, environment};
 use crate::queue::{Job, Load};
 use crate::step::{run, succeeds};
 
@@ -26,6 +26,7 @@ const TESTS: &str = "tests/ui";
 pub(crate) fn jobs() -> Result<Vec<Job>> {
     let python = environment("ui", &PACKAGES, MODULES)?;
     let mut types = Command::new(&python);
+    types.env("MYPYPATH", SEARCH_PATH);
     types.args(["-m", "mypy", "--strict", "--ignore-missing-imports", "--cache-dir=/dev/null", TESTS]);
 
     // The tests that need these are skipped without them. Installing them would start them as services.
@@ -87,7 +88,7 @@ fn browser() -> Result<()> {
 fn in_browser(python: &Path, agent: &str, arguments: &[&str]) -> Result<Command> {
     let binary = fs::canonicalize(agent).context("the agent has been built")?;
     let mut command = Command::new(python);
-    command.args(arguments).env("CURULE_BIN", binary).env("CHROMIUM", BROWSER);
+    command.args(arguments).env("PYTHONPATH", SEARCH_PATH).env("CURULE_BIN", binary).env("CHROMIUM", BROWSER);
     Ok(command)
 }
 
