@@ -102,12 +102,15 @@ fn status_survives_reregistration() {
     let id = unique("again");
     let _undo = register(&json!({"Name": id, "TTL": "1h", "Status": "passing"}));
     agent().put(format!("/v1/agent/check/warn/{id}?note=hello"), "").expect(200, "");
-    let again =
-        json!({"Name": id, "HTTP": "http://127.0.0.1:1/", "Interval": "1h", "Timeout": "3s", "Status": "passing"});
+
+    // Curule checks a new target at once. This one gives no result.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}/", silent.local_addr().unwrap());
+    let again = json!({"Name": id, "HTTP": url, "Interval": "1h", "Timeout": "30s", "Status": "passing"});
     agent().put_json("/v1/agent/check/register", &again).expect(200, "");
     let found = check(&id);
     assert_eq!((&found["Status"], &found["Output"]), (&json!("warning"), &json!("hello")));
-    assert_eq!((&found["Interval"], &found["Timeout"]), (&json!("1h0m0s"), &json!("3s")));
+    assert_eq!((&found["Interval"], &found["Timeout"]), (&json!("1h0m0s"), &json!("30s")));
 }
 
 #[test]

@@ -30,7 +30,7 @@ fn rows_show_all_ports_and_the_default_one() {
     let rows = agent().get(format!("/v1/catalog/service/{name}")).json();
     assert_eq!((&rows[0]["ServicePort"], &rows[0]["ServicePorts"]), (&json!(8080), &ports()));
     let stored = &agent().get(format!("/v1/catalog/node/{}", agent().node())).json()["Services"][&name];
-    assert_eq!((&stored["Port"], &stored["Ports"]), (&Value::Null, &ports()));
+    assert_eq!((&stored["Port"], &stored["Ports"]), (&json!(8080), &ports()));
 }
 
 #[test]
