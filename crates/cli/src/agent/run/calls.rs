@@ -28,13 +28,14 @@ impl Listing {
 
     /// Whether the program of a run is serving at the address and the port of this registration.
     pub(super) fn has_run_at(&self, body: &Value) -> bool {
-        let is_same_place = body["Port"].as_u64().is_some_and(|port| port != 0)
-            && body["Port"] == self.service["Port"]
-            && text_of(body, "Address") == text_of(&self.service, "Address");
+        let [own, other] = [body, &self.service].map(|service| text_of(service, "Address"));
+        // Without an address, a service has the node's, which a program may also spell out.
+        let is_same_address = own == other || own.is_empty() || other.is_empty();
+        let is_same_port = body["Port"].as_u64().is_some_and(|port| port != 0 && self.service["Port"] == port);
         let is_serving =
             |check: &Value| text_of(check, "CheckID").starts_with(PROGRAM_RUNS) && check["Status"] == PASSING;
 
-        is_same_place && self.checks().any(is_serving)
+        is_same_address && is_same_port && self.checks().any(is_serving)
     }
 
     /// The reason of the service's maintenance mode.

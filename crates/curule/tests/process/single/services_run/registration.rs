@@ -80,6 +80,7 @@ fn a_second_run_on_the_same_port_waits_until_the_first_one_stops() {
     let agent = home.start();
     let first = Run::start(&home, agent.http, "first", &["-name=web", "-port=80", "-drain=1h"], PROGRAM);
     await_passing(&agent, 80);
+    agent.put("/v1/agent/service/register", r#"{"Name": "web", "Port": 80, "Address": "127.0.0.1"}"#).status(200);
     let checks = || agent.get("/v1/agent/checks").json();
     let before = checks();
 
