@@ -39,6 +39,12 @@ impl Thresholds {
         Thresholds { failures: self.failures_before_critical, ..self }
     }
 
+    /// The same check was registered again, perhaps by a restarted program. Its failures still count, because a program
+    /// may register more often than it is checked.
+    pub(crate) fn note_registration(&mut self) {
+        self.successes = self.success_before_passing;
+    }
+
     /// Returns the verdict if it is to be published, or `None` while there were too few results of its kind in a row.
     /// `is_critical` is whether the published status is critical.
     pub fn pass(&mut self, verdict: Verdict, is_critical: bool) -> Option<Verdict> {

@@ -46,6 +46,10 @@ impl Runs {
             }
             if is_other {
                 self.restart(id, old, new, effects);
+            } else if *touch == Touch::Registered
+                && let Some((_, thresholds)) = self.started.get_mut(id)
+            {
+                thresholds.note_registration();
             }
         }
         for (id, status, output) in &draft.heartbeats {

@@ -382,6 +382,21 @@ fn a_check_that_is_registered_again_goes_on_and_an_old_run_does_not_count() {
 }
 
 #[test]
+fn one_success_is_enough_after_a_registration() {
+    let web =
+        || register(json!({"Name": "web", "Check": {"TCP": "web:1", "Interval": "1s", "SuccessBeforePassing": 3}}));
+    let mut rig = Rig::new();
+    rig.ask(web());
+    rig.result(0, Status::Critical);
+    rig.result(0, Status::Passing);
+
+    rig.ask(web());
+    assert_eq!(rig.listed(), "web service:web=critical");
+    rig.result(0, Status::Passing);
+    assert_eq!(rig.listed(), "web service:web=passing");
+}
+
+#[test]
 fn a_check_with_a_new_target_runs_at_once_and_its_first_failure_counts() {
     let mut rig = Rig::new();
     let tcp = |port: u16, interval: &str| {
