@@ -51,7 +51,7 @@ fn broken_rules_are_noticed() {
         };
         let is_noticed = |seed| run(seed, planted).breaches.iter().any(|breach| breach.contains(expected));
         // Few seeds notice this one, so the search begins near one that does.
-        let first = if planted == Planted::RemovalsForgotten { 390 } else { 1 };
+        let first = if planted == Planted::RemovalsForgotten { 1100 } else { 1 };
         assert!((first..=2000).any(is_noticed), "{planted:?} goes unnoticed");
     }
 }
