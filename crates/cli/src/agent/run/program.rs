@@ -107,14 +107,15 @@ async fn follow(
             Event::Continued => {
                 change(phase, Phase::Suspended, Phase::Serving);
             }
-            Event::Ended(status) if status.success() => {
+            Event::Ended(status) => {
                 let Some(successor) = running.follow_listener(ports) else {
-                    warn_of_orphans(running, complain);
+                    if status.success() {
+                        warn_of_orphans(running, complain);
+                    }
                     return Ok(status);
                 };
                 complain(format!("The program has left its port to process {successor}; following that one"));
             }
-            Event::Ended(status) => return Ok(status),
         }
     }
 }

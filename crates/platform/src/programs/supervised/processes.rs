@@ -64,6 +64,17 @@ pub(super) fn children() -> Vec<Pid> {
     processes.filter(|process| process.parent == own && !process.is_zombie).map(|process| process.id).collect()
 }
 
+/// The processes that have this one's ID as an argument.
+pub(super) fn naming(named: Pid) -> impl Iterator<Item = Pid> {
+    let word = named.to_string();
+    let names_it = move |id: &Pid| command_line(*id).split(|byte| *byte == 0).any(|it| it == word.as_bytes());
+    all().into_iter().flatten().filter(|id| *id != getpid()).filter(names_it)
+}
+
+pub(super) fn is_running(id: Pid) -> bool {
+    Process::read(id).is_some_and(|process| !process.is_zombie)
+}
+
 /// Whether a process has a socket that listens on one of these TCP ports.
 pub(super) fn listens(id: Pid, ports: &[u16]) -> bool {
     let sockets = listening_sockets(ports);
@@ -86,9 +97,13 @@ fn all() -> Option<impl Iterator<Item = Pid>> {
     Some(entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).map(Pid::from_raw))
 }
 
+fn command_line(id: Pid) -> Vec<u8> {
+    fs::read(format!("/proc/{id}/cmdline")).unwrap_or_default()
+}
+
 /// The name of a script's process is that of the script. Its first argument names the interpreter.
 fn is_shell(id: Pid) -> bool {
-    let line = fs::read(format!("/proc/{id}/cmdline")).unwrap_or_default();
+    let line = command_line(id);
     let program = line.split(|byte| *byte == 0).next().unwrap_or_default();
     let name = program.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
     SHELLS.iter().any(|shell| shell.as_bytes() == name)

@@ -14,7 +14,7 @@ use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{Pid, getpgid};
 use tokio::process::Command;
 use tokio::signal::unix::{self, SignalKind};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::Event;
 use super::processes::{self, Process};
@@ -30,12 +30,19 @@ const CHILDREN_MAX: usize = 1 << 22;
 pub struct Supervised {
     program: Pid,
     group: Pid,
-    /// `None` for a successor of the program that was started.
-    started: Option<Child>,
+    origin: Origin,
     status: Option<ExitStatus>,
     /// The children that this process had before. A shell that executes it may leave some.
     strangers: Vec<Pid>,
     child_signals: unix::Signal,
+}
+
+#[derive(Debug)]
+enum Origin {
+    Started(Child),
+    Orphan,
+    /// It is no child, so its end causes no signal, and its exit code is unknown.
+    Outside,
 }
 
 impl Supervised {
@@ -50,7 +57,14 @@ impl Supervised {
         let child = command.process_group(0).as_std_mut().spawn()?;
 
         let program = Pid::from_raw(child.id().cast_signed());
-        Ok(Supervised { program, group: program, started: Some(child), status: None, strangers, child_signals })
+        Ok(Supervised {
+            program,
+            group: program,
+            origin: Origin::Started(child),
+            status: None,
+            strangers,
+            child_signals,
+        })
     }
 
     /// Reaps orphans while it waits. It can be cancelled.
@@ -59,7 +73,12 @@ impl Supervised {
             if let Some(event) = self.reap()? {
                 return Ok(event);
             }
-            self.child_signals.recv().await;
+
+            if matches!(self.origin, Origin::Outside) {
+                sleep(GROUP_POLL).await;
+            } else {
+                self.child_signals.recv().await;
+            }
         }
     }
 
@@ -69,13 +88,22 @@ impl Supervised {
         self.adopted().map(|id| id.as_raw().cast_unsigned()).collect()
     }
 
-    /// If an orphan listens on one of these TCP ports, it counts as the program from now on. Returns its ID.
+    /// Call it when the program has ended. If a successor listens on one of these TCP ports, it counts as the program
+    /// from now on. That is an orphan, or a process that was told the program's ID, as with `haproxy -sf`. Returns its ID.
     pub fn follow_listener(&mut self, ports: &[u16]) -> Option<u32> {
-        let successor = self.adopted().find(|id| processes::listens(*id, ports))?;
+        let has_failed = !matches!(self.origin, Origin::Outside) && !self.status?.success();
+        if has_failed {
+            return None;
+        }
 
-        self.group = getpgid(Some(successor)).ok()?;
+        let orphans = self.adopted().map(|id| (id, Origin::Orphan));
+        let others = processes::naming(self.program).map(|id| (id, Origin::Outside));
+        let (successor, origin) = orphans.chain(others).find(|(id, _)| processes::listens(*id, ports))?;
+
+        // The group of a process from outside is ours to stop only if that process leads it.
+        self.group = if matches!(origin, Origin::Outside) { successor } else { getpgid(Some(successor)).ok()? };
         self.program = successor;
-        self.started = None;
+        self.origin = origin;
         self.status = None;
         Some(successor.as_raw().cast_unsigned())
     }
@@ -100,7 +128,7 @@ impl Supervised {
             self.reap()?;
             let members = processes::group(self.group);
             if let Some(status) = self.status.filter(|_| self.has_group_ended(members.as_deref())) {
-                return Ok(status);
+                return Ok(if matches!(self.origin, Origin::Outside) { exited_with(0) } else { status });
             }
 
             if let Some(members) = members {
@@ -148,9 +176,13 @@ impl Supervised {
 
     /// Reaps the children that have ended. Returns the latest event of the program.
     fn reap(&mut self) -> io::Result<Option<Event>> {
-        // `waitpid` of `nix` loses the status after a real-time signal, so the standard library asks first.
-        if let Some(child) = self.started.as_mut().filter(|_| self.status.is_none()) {
-            self.status = child.try_wait()?;
+        if self.status.is_none() {
+            self.status = match &mut self.origin {
+                // `waitpid` of `nix` loses the status after a real-time signal, so the standard library asks first.
+                Origin::Started(child) => child.try_wait()?,
+                Origin::Orphan => None,
+                Origin::Outside => (!processes::is_running(self.program)).then(|| exited_with(1)),
+            };
         }
 
         let flags = WaitPidFlag::WNOHANG | WaitPidFlag::WUNTRACED | WaitPidFlag::WCONTINUED;

@@ -3,6 +3,7 @@
 use std::fs;
 use std::net::TcpListener;
 use std::os::fd::OwnedFd;
+use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -175,6 +176,39 @@ fn a_process_that_takes_the_port_over_becomes_the_program() {
 
     run.signal(Signal::SIGTERM);
     assert_eq!(run.exit_code(), Some(7));
+    assert!(instances(&agent, "").is_empty());
+}
+
+#[test]
+fn a_successor_from_outside_is_followed_only_if_it_names_the_program() {
+    let home = Home::dev();
+    let agent = home.start();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = listener.local_addr().unwrap().port();
+    let port_flag = format!("-port={port}");
+    let arguments = [&AT_ONCE[..], &[&port_flag]].concat();
+
+    let serve = "trap 'exit 0' USR1; echo $$ >program; for _ in $(seq 1200); do sleep 0.1; done";
+    let listen = |folder: &str, argument: &str| {
+        let mut command = Command::new("sh");
+        command.args(["-c", serve, "-sf", argument]).stdin(OwnedFd::from(listener.try_clone().unwrap()));
+        Run::spawn(&home, folder, command)
+    };
+    let mut bystander = listen("bystander", "0");
+    let mut run = Run::start(&home, agent.http, "run", &arguments, serve);
+
+    let mut current = run.process("program");
+    let mut successors = ["second", "third"].map(|folder| {
+        let successor = listen(folder, &current.to_string());
+        kill(std::mem::replace(&mut current, successor.process("program")), Signal::SIGUSR1).unwrap();
+        run.await_message(&format!("has left its port to process {current};"));
+        successor
+    });
+    await_passing(&agent, port.into());
+
+    run.signal(Signal::SIGTERM);
+    assert_eq!(run.exit_code(), Some(0));
+    assert!(successors[1].has_ended() && !bystander.has_ended());
     assert!(instances(&agent, "").is_empty());
 }
 
