@@ -200,8 +200,7 @@ impl Local {
     /// then remove it.
     fn runs_other_program(&self, new: &NodeService) -> bool {
         let is_elsewhere = |old: &NodeService| {
-            // Without an address, a service has the node's, which a program may also spell out.
-            let has_other_address = !old.address.is_empty() && !new.address.is_empty() && old.address != new.address;
+            let has_other_address = !NodeService::may_be_same_address(&old.address, &new.address);
             has_other_address || old.port != new.port || old.socket_path != new.socket_path
         };
 

@@ -105,6 +105,13 @@ impl NodeService {
         Arc::new(NodeService { tagged_addresses: Some(BTreeMap::new()), ..NodeService::clone(self) })
     }
 
+    /// Whether two addresses of services on one node may be the same. An empty one is the node's, which the other may
+    /// spell out.
+    #[must_use]
+    pub fn may_be_same_address(one: &str, other: &str) -> bool {
+        one == other || one.is_empty() || other.is_empty()
+    }
+
     /// Adds the tagged addresses that an IP address implies, as agents do before they register a service.
     pub fn imply_addresses(&mut self) {
         let Ok(ip) = self.address.parse::<std::net::IpAddr>() else { return };

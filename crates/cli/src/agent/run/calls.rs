@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
+use state::catalog::NodeService;
 use state::health::{PASSING, PROGRAM_RUNS, SERVICE_MAINTENANCE};
 use tokio::time::timeout;
 
@@ -29,8 +30,7 @@ impl Listing {
     /// Whether the program of a run is serving at the address and the port of this registration.
     pub(super) fn has_run_at(&self, body: &Value) -> bool {
         let [own, other] = [body, &self.service].map(|service| text_of(service, "Address"));
-        // Without an address, a service has the node's, which a program may also spell out.
-        let is_same_address = own == other || own.is_empty() || other.is_empty();
+        let is_same_address = NodeService::may_be_same_address(own, other);
         let is_same_port = body["Port"].as_u64().is_some_and(|port| port != 0 && self.service["Port"] == port);
         let is_serving =
             |check: &Value| text_of(check, "CheckID").starts_with(PROGRAM_RUNS) && check["Status"] == PASSING;
@@ -42,6 +42,13 @@ impl Listing {
     pub(super) fn maintenance(&self) -> Option<String> {
         let check = self.checks().find(|check| text_of(check, "CheckID").starts_with(SERVICE_MAINTENANCE))?;
         Some(text_of(check, "Notes").to_owned())
+    }
+
+    /// The IDs of the service's checks, except those of runs and of maintenance mode.
+    pub(super) fn ordinary_check_ids(&self) -> impl Iterator<Item = &str> {
+        let of_service = self.checks().filter(|check| !text_of(check, "ServiceID").is_empty());
+        let ids = of_service.map(|check| text_of(check, "CheckID"));
+        ids.filter(|id| !id.starts_with(PROGRAM_RUNS) && !id.starts_with(SERVICE_MAINTENANCE))
     }
 
     fn node_name(&self) -> Option<&str> {

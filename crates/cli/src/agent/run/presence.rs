@@ -205,6 +205,9 @@ impl<'a> Presence<'a> {
 
         self.standing = Standing::Registering;
         self.replace().await?;
+        if let Some(before) = &before {
+            self.report_lost_checks(before);
+        }
 
         let lacks_address = self.service.uses_node_address() && self.circumstances.node_address.is_none();
         if lacks_address {
@@ -271,6 +274,21 @@ impl<'a> Presence<'a> {
         }
     }
 
+    /// The next run does not bring back a check that somebody else has added.
+    fn report_lost_checks(&self, before: &Listing) {
+        let own = self.service.check_ids();
+        let lost: Vec<_> = before.ordinary_check_ids().filter(|id| !own.contains(*id)).map(go::quote).collect();
+
+        if !lost.is_empty() {
+            (self.complain)(format!(
+                "Service {} has lost the checks {}, which this run does not define. To keep them, put them into its \
+                 definition file",
+                go::quote(self.service.id()),
+                lost.join(", ")
+            ));
+        }
+    }
+
     /// Changes the registration when maintenance mode begins or ends, and when the node has a new address.
     async fn follow_circumstances(&mut self) -> Result<(), Failure> {
         let Some(listing) = self.own_listing(&self.client).await? else { return Ok(()) };
@@ -278,16 +296,19 @@ impl<'a> Presence<'a> {
 
         let is_due = self.address_read_at.elapsed() >= ADDRESS_INTERVAL;
         if is_due && self.service.checks_node_address() && self.circumstances.node_address.is_some() {
-            let address = self.node_address(Some(&listing)).await?;
-            if address.is_some() && address != self.circumstances.node_address {
-                self.register().await?;
+            let node_address = self.node_address(Some(&listing)).await?;
+            if node_address.is_some() {
+                self.update(Circumstances { node_address, ..self.circumstances.clone() }).await?;
             }
         }
         Ok(())
     }
 
     async fn follow_maintenance(&mut self, listing: &Listing) -> Result<(), Failure> {
-        let current = Circumstances { maintenance: listing.maintenance(), ..self.circumstances.clone() };
+        self.update(Circumstances { maintenance: listing.maintenance(), ..self.circumstances.clone() }).await
+    }
+
+    async fn update(&mut self, current: Circumstances) -> Result<(), Failure> {
         if current != self.circumstances {
             calls::update(&self.client, &self.service.body(&current)).await?;
             self.circumstances = current;
@@ -301,7 +322,9 @@ impl<'a> Presence<'a> {
         }
         let Some(listing) = self.own_listing(&self.client).await? else { return Ok(()) };
         if listing.maintenance().is_none() {
-            return calls::deregister(&self.client, self.service.id()).await;
+            calls::deregister(&self.client, self.service.id()).await?;
+            self.report_lost_checks(&listing);
+            return Ok(());
         }
 
         self.follow_maintenance(&listing).await?;

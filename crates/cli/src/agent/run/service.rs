@@ -3,6 +3,8 @@
 //! It gets a TTL check whose ID is unique to this run. If the run is killed, that check fails, and the agent removes the
 //! service. The check also shows whether the registration is still this run's.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 use state::health::PROGRAM_RUNS;
 
@@ -97,6 +99,18 @@ impl Service {
         let mut body = self.definition.body();
         body["Checks"] = json!([self.run_check(circumstances)]);
         body
+    }
+
+    /// The IDs that an agent may give to the checks of the body. It renames one whose ID another service takes.
+    pub(super) fn check_ids(&self) -> BTreeSet<String> {
+        let body = self.body(&Circumstances::default());
+        let numbered = body["Checks"].as_array().into_iter().flatten().zip(1..);
+        let ids = numbered.map(|(check, number)| match text_of(check, "CheckID") {
+            "" => format!("service:{}:{number}", self.id()),
+            id => id.to_owned(),
+        });
+
+        ids.flat_map(|id| [format!("{id}@{}", self.id()), id]).collect()
     }
 
     fn own_address(&self) -> Option<String> {

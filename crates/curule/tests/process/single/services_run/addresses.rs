@@ -4,7 +4,7 @@ use std::net::TcpListener;
 
 use conformance::{free_port, json};
 
-use super::{PROGRAM, ROOT, Run, await_passing, instances, start_with_acls, token_for_web};
+use super::{PROGRAM, ROOT, Run, await_passing, check_ids, instances, start_with_acls, token_for_web};
 use crate::harness::{Home, Process, wait_until};
 
 const NODE: &str = "127.0.0.5";
@@ -49,10 +49,13 @@ fn the_check_follows_a_node_to_its_new_address() {
     wait_until("the run has its first heartbeat", || {
         agent.get("/v1/agent/checks").status(200).text().contains("passing")
     });
+    agent.put("/v1/agent/check/register", r#"{"Name": "added", "ServiceID": "web", "TTL": "1h"}"#).status(200);
     agent.crash();
 
     let home = home.flag(format!("-bind={NODE}"));
-    await_check_output(&home.start(), "", &format!("{NODE}:{port}"));
+    let agent = home.start();
+    await_check_output(&agent, "", &format!("{NODE}:{port}"));
+    assert_eq!(check_ids(&agent), ["added", "service:web"]);
 }
 
 #[test]

@@ -75,6 +75,24 @@ fn a_program_that_replaces_its_checks_is_still_deregistered() {
 }
 
 #[test]
+fn a_run_names_the_checks_of_others_that_it_removes() {
+    let home = Home::dev();
+    let agent = home.start();
+    agent.put("/v1/agent/check/register", r#"{"Name": "of-node", "TTL": "1h", "Status": "passing"}"#).status(200);
+    agent.put("/v1/agent/service/register", r#"{"Name": "web", "Check": {"CheckID": "old", "TTL": "1h"}}"#).status(200);
+
+    let arguments = ["-name=web", "-port=80", "-check=tcp", "-drain=0s"];
+    let mut run = Run::start(&home, agent.http, "run", &arguments, PROGRAM);
+    run.await_message(r#"has lost the checks "old", which"#);
+    run.await_file("started");
+    agent.put("/v1/agent/check/register", r#"{"Name": "added", "ServiceID": "web", "TTL": "1h"}"#).status(200);
+
+    run.signal(Signal::SIGTERM);
+    run.exit_code();
+    assert!(run.errors().contains(r#"has lost the checks "added", which"#), "{}", run.errors());
+}
+
+#[test]
 fn a_second_run_on_the_same_port_waits_until_the_first_one_stops() {
     let home = Home::dev();
     let agent = home.start();
