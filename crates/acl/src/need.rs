@@ -206,6 +206,12 @@ impl Denied {
         Denied { text, is_unknown_token: false }
     }
 
+    /// Appends a sentence.
+    #[must_use]
+    pub fn with_advice(self, advice: &str) -> Self {
+        Denied { text: format!("{}. {advice}", self.text.trim_end_matches('.')), ..self }
+    }
+
     /// A refusal that does not name a need, such as that of a login that would grant nothing.
     #[must_use]
     pub fn because(reason: &str) -> Self {

@@ -61,6 +61,8 @@ pub struct LocalCheck {
     pub(crate) exposure: Option<Arc<Exposure>>,
     /// Changes whenever the check has to start again. Results of earlier runs are ignored.
     pub(crate) run: u64,
+    /// Orders the registrations of a shared ID. `None` if it was restored or renamed since its last one.
+    pub(crate) claim: Option<u64>,
 }
 
 /// What the status of a check is based on.

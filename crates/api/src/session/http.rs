@@ -1,6 +1,7 @@
 //! `/v1/session`.
 
 use http::StatusCode;
+use local::Local;
 use serde::{Deserialize, Serialize};
 use state::session::{CREATE, DESTROY, NodeSessions, ServiceCheck, Session, SessionGet, SessionList, SessionRequest};
 use state::{Command, Outcome};
@@ -162,7 +163,7 @@ async fn create(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, 
     let mut asked =
         Create::read(&body).map_err(|error| Failure::bad_request(format!("Request decode failed: {error}")))?;
     let (checks, node_checks) = asked.bound();
-    let session = Session {
+    let mut session = Session {
         id: uuid::Uuid::new_v4().to_string(),
         name: asked.name,
         node: asked.node.unwrap_or_else(|| api.settings.node_name.clone()),
@@ -175,10 +176,24 @@ async fn create(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, 
         ..Session::default()
     };
 
-    restarts::await_checks(api, caller, &session).await;
+    if caller.elsewhere.is_none() && session.node.eq_ignore_ascii_case(&api.settings.node_name) {
+        resolve_shared_ids(&api.agent.local(), &mut session);
+        restarts::await_checks(api, caller, &session).await;
+    }
     match write(api, caller, CREATE, session).await? {
         Outcome::Created(id) => Ok(Reply::json(&Created { id })),
         _ => Err(Failure::internal("apply failed: unexpected outcome")),
+    }
+}
+
+/// The catalog may have a check under another ID than its service has given it.
+fn resolve_shared_ids(local: &Local, session: &mut Session) {
+    let of_services = session.service_checks.iter_mut().flatten().map(|check| &mut check.id);
+
+    for id in session.checks.iter_mut().chain(session.node_checks.iter_mut().flatten()).chain(of_services) {
+        if let Some(meant) = local.check_meant_by(id).map(|own| own.check.check_id.clone()) {
+            *id = meant;
+        }
     }
 }
 

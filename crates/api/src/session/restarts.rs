@@ -18,12 +18,8 @@ use crate::http::Caller;
 const WAIT_MAX: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
-/// The servers decide afterwards, whatever the checks' statuses are.
+/// For a session of this node. The servers decide afterwards, whatever the checks' statuses are.
 pub(super) async fn await_checks(api: &Api, caller: &Caller, session: &Session) {
-    if !session.node.eq_ignore_ascii_case(&api.settings.node_name) {
-        return;
-    }
-
     let is_unconfirmed = |id: &str| api.agent.local().check(id).is_some_and(LocalCheck::has_unconfirmed_failure);
     let waiting = async {
         for id in session.check_ids() {

@@ -153,6 +153,10 @@ impl Draft {
 
     /// Adds or replaces a check. Its service must exist.
     pub(super) fn put_check(&mut self, new: NewCheck) {
+        self.put_check_with_claim(new, None);
+    }
+
+    pub(super) fn put_check_with_claim(&mut self, new: NewCheck, claim: Option<u64>) {
         let NewCheck { initial, definition, token, source } = new;
         let id = initial.check_id.clone();
         let mut shown = HealthCheck { node: self.local.settings.node.node.clone(), ..HealthCheck::clone(&initial) };
@@ -196,6 +200,7 @@ impl Draft {
             critical_since,
             exposure,
             run,
+            claim,
         };
         self.alias_targets.extend(known.map(|known| Folded::from(&*known.check.service_id)));
         self.insert_check(own, source.touch());

@@ -127,7 +127,7 @@ impl Change {
             }
             Change::Heartbeat { id, status, output, .. } => {
                 let renamed = local.renamed_checks(id).filter(|own| self.may_report(own, local, may));
-                draft.shared_heartbeat(id, renamed, *status, output)?;
+                draft.shared_heartbeat(id, renamed.chain(local.check(id)), *status, output)?;
             }
             Change::EnterMaintenance { service_id, reason, token } => {
                 draft.enter_maintenance(

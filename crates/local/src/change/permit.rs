@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use acl::Authorizer;
+use acl::{Authorizer, Denied};
 use state::catalog::{NodeService, Permit, Records, RegisterRequest};
 use state::health::HealthCheck;
 use state::{Error, Folded};
@@ -87,6 +87,16 @@ impl Change {
     }
 }
 
+/// The refusal names a service that the request does not, so it gives the reason.
+fn may_take_id(local: &Local, permit: &Permit<'_>, check: &HealthCheck) -> Result<(), Denied> {
+    let verdict = local.checks_in_the_way(check).iter().try_for_each(|other| permit.remove_check(&other.check));
+
+    verdict.map_err(|denied| {
+        let id = go::quote(&check.check_id);
+        denied.with_advice(&format!("The check ID {id} is in use on this agent; choose another one"))
+    })
+}
+
 fn may_register(local: &Local, permit: &Permit<'_>, service: NodeService, checks: Vec<CheckType>) -> Result<(), Error> {
     // The service comes first, because building its checks is costly.
     permit.put_service(&service)?;
@@ -101,7 +111,10 @@ fn may_register(local: &Local, permit: &Permit<'_>, service: NodeService, checks
     if permit.may.allows_everything() {
         return Ok(());
     }
-    let checks = with_ids(checks, &service).map(|check| local.shown_check(&check, Some(&service))).collect();
+
+    let checks: Vec<_> = with_ids(checks, &service).map(|check| local.shown_check(&check, Some(&service))).collect();
+    checks.iter().try_for_each(|check| may_take_id(local, permit, check))?;
+
     let (node, service) = (permit.node.to_owned(), Some(Arc::new(service)));
     RegisterRequest { node, service, checks, ..RegisterRequest::default() }.authorize_contents(local, permit.may)
 }

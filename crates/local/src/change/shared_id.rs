@@ -1,7 +1,8 @@
 //! Several services of one agent that give their checks the same ID.
 //!
 //! The ID belongs to the service that has brought it last. Each earlier one keeps its check under `<check ID>@<service ID>`.
-//! Such a *renamed* check has the shared ID only in its definition.
+//! Such a *renamed* check has the shared ID only in its definition. In a session or a reported failure, the shared ID means
+//! the check that was registered last, as in Consul.
 //!
 //! Invariants: no service loses a check to another one. Registering the same services again changes no ID.
 
@@ -38,7 +39,17 @@ impl LocalCheck {
     }
 }
 
+fn last_registered<'a>(checks: impl Iterator<Item = &'a LocalCheck>) -> Option<&'a LocalCheck> {
+    checks.max_by_key(|own| (own.claim, own.shared_id().is_none()))
+}
+
 impl Local {
+    /// The check that was last registered with this ID. It may be a renamed one.
+    #[must_use]
+    pub fn check_meant_by<'a>(&'a self, id: &'a str) -> Option<&'a LocalCheck> {
+        last_registered(self.renamed_checks(id).chain(self.check(id)))
+    }
+
     /// The checks that were registered with this ID, and have lost it.
     pub(super) fn renamed_checks<'a>(&'a self, shared_id: &'a str) -> impl Iterator<Item = &'a LocalCheck> {
         let prefix = Folded::from(renamed_id(shared_id, "").as_str());
@@ -46,7 +57,7 @@ impl Local {
     }
 
     /// The checks of other services that this one would replace, here or in the catalog.
-    fn checks_in_the_way(&self, new: &HealthCheck) -> Vec<LocalCheck> {
+    pub(super) fn checks_in_the_way(&self, new: &HealthCheck) -> Vec<LocalCheck> {
         let service = Folded::from(&*new.service_id);
         let is_of_other_service = |own: &&LocalCheck| {
             let owner = &own.check.service_id;
@@ -65,35 +76,37 @@ impl Draft {
         let own_renamed = self.local.check(&renamed_id(&wanted, &new.initial.service_id));
 
         match own_renamed.filter(|own| own.shared_id() == Some(&wanted)).cloned() {
-            Some(own) if is_free => self.rename_check(&own, &wanted),
+            // A session may depend on a renamed check that has a claim, and would end with its ID.
+            Some(own) if is_free && own.claim.is_none() => self.rename_check(&own, &wanted),
             Some(own) => new.initial = with_id(&new.initial, &own.check.check_id),
             None => self.make_way_for(&new.initial)?,
         }
 
         let id = new.initial.check_id.clone();
-        self.put_check(new);
+        let claim = self.local.next_serial();
+        self.put_check_with_claim(new, Some(claim));
         Ok(id)
     }
 
     /// A heartbeat does not say which service has sent it. So it also keeps the renamed TTL checks alive. A failure
-    /// concerns them only if no other check has the ID.
+    /// concerns only the last one to be registered.
     pub(super) fn shared_heartbeat<'a>(
         &mut self,
         id: &str,
-        renamed: impl Iterator<Item = &'a LocalCheck>,
+        sharing: impl Iterator<Item = &'a LocalCheck>,
         status: Status,
         output: &str,
     ) -> Result<(), Error> {
-        let is_ttl = |own: &&LocalCheck| own.kind() == Some(Kind::Ttl);
-        let has_holder = self.local.check(id).filter(is_ttl).is_some();
+        let with_ttl = sharing.filter(|own| own.kind() == Some(Kind::Ttl));
+        let concerned: Vec<_> = match status {
+            Status::Critical => last_registered(with_ttl).into_iter().collect(),
+            Status::Passing | Status::Warning => with_ttl.collect(),
+        };
 
-        if !has_holder || status != Status::Critical {
-            renamed.filter(is_ttl).try_for_each(|own| self.heartbeat(&own.check.check_id, status, output))?;
+        if concerned.is_empty() {
+            return self.heartbeat(id, status, output);
         }
-        if has_holder || self.heartbeats.is_empty() {
-            self.heartbeat(id, status, output)?;
-        }
-        Ok(())
+        concerned.iter().try_for_each(|own| self.heartbeat(&own.check.check_id, status, output))
     }
 
     /// Renames the checks of other services that have the ID of this one.
@@ -125,6 +138,7 @@ impl Draft {
         renamed.check = with_id(&own.check, new_id);
         renamed.initial = with_id(&own.initial, new_id);
         renamed.run = self.local.next_serial();
+        renamed.claim = None;
         // Consul stores a default ID only in the check, not in its definition.
         if let Some(definition) = renamed.definition.as_mut().filter(|definition| definition.check_id.is_empty()) {
             Arc::make_mut(definition).check_id.clone_from(old_id);

@@ -268,3 +268,24 @@ fn the_same_registration_brings_lost_files_back() {
     agent.put_json(REGISTER, &with_ttl("web")).status(200);
     wait_until("the files are back", || folders.iter().all(|folder| files_in(folder).len() == 1));
 }
+
+#[test]
+fn a_session_on_a_shared_check_id_follows_the_service_that_has_registered_last() {
+    let home = Home::dev();
+    let agent = home.start();
+    let register = |name: &str| {
+        let body = json!({"Name": name, "Check": {"CheckID": "c", "TTL": "1h", "Status": "passing"}});
+        agent.put("/v1/agent/service/register", body.to_string()).status(200);
+    };
+    let sessions = || agent.get("/v1/session/list").json().as_array().unwrap().len();
+
+    ["a", "b", "a"].into_iter().for_each(register);
+    agent.put("/v1/session/create", r#"{"Checks": ["c"]}"#).status(200);
+    agent.put("/v1/agent/service/deregister/b", "").status(200);
+    agent.put("/v1/session/create", r#"{"ServiceChecks": [{"ID": "c"}]}"#).status(200);
+    register("a");
+    assert_eq!(sessions(), 2);
+
+    agent.put("/v1/agent/check/fail/c", "").status(200);
+    wait_until("the sessions end", || sessions() == 0);
+}

@@ -56,7 +56,7 @@ fn the_renamed_check_goes_on_running_at_its_own_target() {
 }
 
 #[test]
-fn registering_again_changes_no_id_until_the_shared_one_is_free() {
+fn registering_again_changes_no_id() {
     let mut rig = twins();
     let before = rig.listing().checks;
     for id in ["a", "b", "a"] {
@@ -64,6 +64,15 @@ fn registering_again_changes_no_id_until_the_shared_one_is_free() {
         assert_eq!(rig.listing().checks, before);
     }
 
+    // A session may depend on the renamed check.
+    rig.ask(deregister("b"));
+    rig.ask(register(with_check("a", "c")));
+    assert_eq!(rig.listed(), "a c@a=passing");
+}
+
+#[test]
+fn the_first_service_gets_its_id_back_if_it_registers_only_after_the_second_has_gone() {
+    let mut rig = twins();
     rig.ask(deregister("b"));
     rig.ask(register(with_check("a", "c")));
     assert_eq!((rig.listed(), rig.files.len()), ("a c=passing".into(), 2));
@@ -85,7 +94,7 @@ fn a_check_with_its_own_id_replaces_the_renamed_one() {
 }
 
 #[test]
-fn a_heartbeat_keeps_all_alive_and_a_failure_concerns_only_the_holder() {
+fn a_heartbeat_keeps_all_alive_and_a_failure_concerns_only_the_last_to_register() {
     let mut rig = twins();
     for _ in 0..3 {
         rig.ask(beat("c", Status::Passing, ""));
@@ -96,6 +105,12 @@ fn a_heartbeat_keeps_all_alive_and_a_failure_concerns_only_the_holder() {
     rig.ask(beat("c", Status::Critical, ""));
     assert_eq!(rig.listed(), "a b c=critical c@a=passing");
 
+    rig.ask(register(with_check("a", "c")));
+    rig.ask(beat("c", Status::Passing, ""));
+    rig.ask(beat("c", Status::Critical, ""));
+    assert_eq!(rig.listed(), "a b c=passing c@a=critical");
+
+    rig.ask(beat("c", Status::Passing, ""));
     rig.ask(deregister("b"));
     assert_eq!((rig.ask(beat("c", Status::Critical, "")), rig.listed()), ("ok".into(), "a c@a=critical".into()));
 }
@@ -107,6 +122,16 @@ fn a_heartbeat_needs_permission_for_each_service() {
     rig.input(Input::Request(Request { ticket: 100, change: beat("c", Status::Warning, ""), may }));
 
     assert_eq!(rig.listed(), "a b c=warning c@a=passing");
+}
+
+#[test]
+fn a_refusal_names_the_id_that_another_service_has() {
+    let mut rig = twins();
+    let may = Arc::new(WritesOnly("d"));
+    rig.input(Input::Request(Request { ticket: 100, change: register(with_check("d", "C")), may }));
+
+    assert!(rig.answer(100).ends_with(r#"The check ID "C" is in use on this agent; choose another one"#));
+    assert_eq!(rig.listed(), "a b c=critical c@a=passing");
 }
 
 #[test]
