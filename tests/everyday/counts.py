@@ -13,6 +13,7 @@ class Count(str, Enum):
     LOST_REGISTRATIONS = "lost registrations"
     HANDLER_RUNS = "runs of a handler"
     LATE_HANDLER_RUNS = "runs of a handler after a minute"
+    SURPLUS_RESTARTS = "restarts of a program beyond three"
     OPERATOR_STEPS = "steps of the operator"
     KILLS = "kills after the grace period"
 

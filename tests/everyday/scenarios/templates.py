@@ -17,6 +17,8 @@ INTERVAL = 30
 ROUNDS = 2
 ROUNDS_MAX = 6
 ROUND_SECONDS = 8
+# For the change, for the peers' going, and for their return. Whoever reports a crash within 1.3 s must report those too.
+RESTARTS_FOR_A_CHANGE = 3
 
 
 class Peer:
@@ -132,6 +134,7 @@ def slow_restarts(site: Site, counts: Counts) -> None:
     before = group.handler_runs()
     time.sleep(INTERVAL + 5)
 
+    counts.add(Count.SURPLUS_RESTARTS, sum(max(len(peer.restarts) - RESTARTS_FOR_A_CHANGE, 0) for peer in group.peers))
     counts.add(Count.LATE_HANDLER_RUNS, group.handler_runs() - before)
     count_seconds(group.timeline, counts, since=began)
     group.finish(counts)
