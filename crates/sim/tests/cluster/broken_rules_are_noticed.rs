@@ -5,14 +5,14 @@ use sim::cluster::invariants::traffic::{self, Transfer};
 use sim::cluster::plan::Planted;
 
 /// Each bug, the seed at which the search begins, and the text of the invariant that must notice it. The seed only saves
-/// time; `sim cluster --rules all` prints a good one.
+/// time; with `--nocapture`, the test prints the best one.
 const EXPECTED: [(Planted, u64, &str); 31] = [
     (Planted::Unsynced, 3, "the committed entry"),
     (Planted::BitRot, 1, "the committed entry"),
     (Planted::SnapshotsLie, 1, "has a different state"),
     (Planted::VotesAfterLoss, 6, "the committed entry"),
-    (Planted::WildClocks, 2, "hold a lease at once"),
-    (Planted::ClockSleeps, 3, "is not linearizable"),
+    (Planted::WildClocks, 4, "hold a lease at once"),
+    (Planted::ClockSleeps, 5, "is not linearizable"),
     (Planted::VotesAtOnce, 2, "hold a lease at once"),
     (Planted::ReadsWithoutLease, 10, "is not linearizable"),
     (Planted::ConfirmsUnasked, 1, "is not linearizable"),
@@ -23,19 +23,19 @@ const EXPECTED: [(Planted, u64, &str); 31] = [
     (Planted::WakesNobody, 1, "missed a change"),
     (Planted::RenewalsForgotten, 1, "after it was renewed"),
     (Planted::DelaysIgnored, 1, "after its holder's session ended"),
-    (Planted::LocksOvertake, 2, "after its holder's session ended"),
+    (Planted::LocksOvertake, 4, "after its holder's session ended"),
     (Planted::DelaysNotInSnapshots, 1, "has a different state"),
     (Planted::LevelsOverstated, 1, "has a state of level"),
-    (Planted::PromisesForgotten, 1, "no cluster of all servers"),
-    (Planted::PromisesTwice, 8, "a cluster of Configuration"),
-    (Planted::SilenceIsConsent, 6, "a cluster of Configuration"),
+    (Planted::PromisesForgotten, 5, "no cluster of all servers"),
+    (Planted::PromisesTwice, 16, "a cluster of Configuration"),
+    (Planted::SilenceIsConsent, 9, "a cluster of Configuration"),
     (Planted::ReleasesAnything, 3, "no cluster of all servers"),
     (Planted::PromisesForEver, 1, "no cluster of all servers"),
     (Planted::FailedLoseVotes, 1, "there was no leader"),
     (Planted::ReturnedWait, 1, "there was no leader"),
     (Planted::ReinstalledAreStrangers, 1, "to raft"),
     (Planted::MovesGoUnnoticed, 1, "to raft"),
-    (Planted::LivingAreForcedOut, 2, "failures are tolerated"),
+    (Planted::LivingAreForcedOut, 7, "failures are tolerated"),
     (Planted::HistoriesUntold, 1, "are in one history"),
     (Planted::OrdersGoAstray, 1, "the acknowledged write"),
 ];
@@ -45,7 +45,9 @@ fn every_broken_rule_is_noticed_by_its_invariant() {
     assert_eq!(EXPECTED.map(|(planted, ..)| planted), Planted::ALL);
 
     for (planted, first, text) in EXPECTED {
-        assert!(breaches(planted, first).any(|(_, breach)| breach.contains(text)), "{planted:?} goes unnoticed");
+        let found = breaches(planted, first).find(|(_, breach)| breach.contains(text));
+        let (seed, _) = found.unwrap_or_else(|| panic!("{planted:?} goes unnoticed"));
+        println!("{planted:?}: seed {seed}");
     }
 }
 
