@@ -8,11 +8,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, bail};
 
-use crate::step::{Steps, cargo};
+use crate::{rust_tests, tiers};
 
 const CASES_DEFAULT: u32 = 10_000;
 /// The crates that have property tests.
-const CRATES: [&str; 9] = ["acl", "config", "dns", "filter", "gossip", "hcl", "replica", "state", "wire"];
+const CRATES: [&str; 10] = ["acl", "config", "dns", "filter", "gossip", "hcl", "replica", "state", "wire", "xds"];
 
 pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     let cases = |text: &str| text.parse::<u32>().with_context(|| format!("{text:?} is not a number of cases"));
@@ -23,15 +23,12 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
         _ => bail!("properties takes a number of cases and a seed"),
     };
     eprintln!("==> {cases} cases of each property; to repeat this run: cargo xtask properties {cases} {seed}");
-    let mut command = cargo("test --no-fail-fast --quiet");
-    for name in CRATES {
-        command.args(["--package", name]);
+
+    let mut programs = rust_tests::build()?;
+    for program in &mut programs {
+        program.variables = vec![("PROPTEST_CASES", cases.to_string()), ("PROPTEST_RNG_SEED", seed.to_string())];
     }
-    command.env("PROPTEST_CASES", cases.to_string()).env("PROPTEST_RNG_SEED", seed.to_string());
-    let mut steps = Steps::new(1);
-    steps.run(&mut command)?;
-    steps.done();
-    Ok(())
+    tiers::only(&|| rust_tests::of_crates(&programs, &CRATES.map(str::to_owned).into()))
 }
 
 pub(crate) fn new_seed() -> Result<u64> {

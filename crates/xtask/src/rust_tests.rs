@@ -53,6 +53,7 @@ pub(crate) struct Program {
     name: String,
     path: PathBuf,
     crate_dir: PathBuf,
+    pub variables: Vec<(&'static str, String)>,
 }
 
 pub(crate) fn build() -> Result<Vec<Program>> {
@@ -97,7 +98,7 @@ impl Program {
         let crate_name = crate_dir.file_name()?.display().to_string();
 
         let name = format!("{crate_name}/{}", message["target"]["name"].as_str()?);
-        Some(Program { crate_name, name, path: path.into(), crate_dir })
+        Some(Program { crate_name, name, path: path.into(), crate_dir, variables: Vec::new() })
     }
 
     /// `None` if none of its tests is wanted.
@@ -126,6 +127,8 @@ impl Program {
         if self.name == PROCESS_TESTS {
             command.arg(format!("--test-threads={}", PROCESS_TESTS_PER_CORE * queue::cores()));
         }
+
+        command.envs(self.variables.iter().cloned());
 
         // The runner has no stable option that prints the time of each test.
         command.env("RUSTC_BOOTSTRAP", "1").args(["-Zunstable-options", "--report-time"]).current_dir(&self.crate_dir);
