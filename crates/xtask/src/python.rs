@@ -180,14 +180,14 @@ pub(crate) fn lint() -> Result<Job> {
     };
 
     let lints = [
-        "mypy --strict tests/harness",
+        "mypy --strict tests/harness tests/soak",
         "mypy --strict --ignore-missing-imports crates/xds/api tests/upgrades tests/elections",
         "mypy --strict --exclude tests/twin/(unit|planted) tests/twin",
         "mypy --strict --exclude tests/storm/unit tests/storm",
         "mypy --strict --ignore-missing-imports tests/everyday",
         "ruff check --no-cache tests/twin tests/storm tests/python/bad_disk tests/python/proxyless tests/platforms",
-        "ruff check --no-cache tests/everyday tests/harness",
-        "ruff format --no-cache --check tests/twin tests/storm tests/everyday tests/harness tests/platforms",
+        "ruff check --no-cache tests/everyday tests/harness tests/soak",
+        "ruff format --no-cache --check tests/twin tests/storm tests/everyday tests/harness tests/platforms tests/soak",
     ];
     Ok(Job::commands("types and lints of the Python programs", lints.map(module)).costing(Load::Medium, 30))
 }

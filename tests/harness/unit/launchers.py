@@ -84,6 +84,16 @@ def everyday() -> object:
     return site.faults()
 
 
+def soak() -> object:
+    def work(*_: object) -> list[str]:
+        strike()
+        return []
+
+    suite = import_module("soak")
+    with patch.multiple(suite, parse=lambda: Mock(binary=BINARY, clients=1), soak=work):
+        return suite.main()
+
+
 def elections() -> None:
     with patch("calm.stays_calm", strike):
         import_module("calm").run(BINARY, "pauses", 0, HOME)

@@ -26,6 +26,7 @@ LAUNCHERS = {
     "twin": "twin",
     "pairs": "twin",
     "everyday": "everyday",
+    "soak": "soak",
     "arm": "platforms upgrades",
     "windows": "platforms upgrades",
     "bad_disk": "python/bad_disk",
