@@ -34,12 +34,11 @@ const PROCESS_TESTS_PER_CORE: usize = 4;
 const QUICK_PROCESS_TESTS: &str = "curule/process/single::";
 
 /// The load and the seconds of the long programs, by the start of their names.
-const COSTS: [(&str, Load, u32); 7] = [
+const COSTS: [(&str, Load, u32); 6] = [
     (PROCESS_TESTS, Load::Exclusive, 600),
     ("bench/bench", Load::Medium, 300),
-    ("sim/cluster", Load::Background, 400),
+    ("sim/simulations", Load::Background, 240),
     ("disk/recorded_logs", Load::Background, 200),
-    ("sim/", Load::Background, 60),
     ("fuzzing/", Load::Background, 40),
     ("state/", Load::Background, 30),
 ];

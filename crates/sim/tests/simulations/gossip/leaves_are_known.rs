@@ -6,7 +6,7 @@ use gossip::delegate::NodeState;
 use sim::gossip::network::Network;
 use sim::gossip::world::World;
 
-use crate::lan;
+use super::lan;
 
 const MEMBERS: usize = 20;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use sim::gossip::network::Network;
 use sim::gossip::world::{Death, World};
 
-use crate::lan;
+use super::lan;
 
 fn run(seed: u64) -> (u64, u64, Vec<Death>) {
     let mut world = World::settled(seed, 16, lan);

@@ -7,7 +7,7 @@ use gossip::memberlist::message::{Dead, Packet, Suspect};
 use sim::gossip::network::Network;
 use sim::gossip::world::{World, name};
 
-use crate::lan;
+use super::lan;
 
 const MEMBERS: usize = 20;
 const SUBJECT: usize = 3;

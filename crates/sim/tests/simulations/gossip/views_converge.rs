@@ -9,7 +9,7 @@ use std::time::Duration;
 use sim::gossip::network::{MemberIndex, Network};
 use sim::gossip::world::World;
 
-use crate::lan;
+use super::lan;
 
 const MEMBERS: usize = 20;
 

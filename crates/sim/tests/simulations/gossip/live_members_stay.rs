@@ -5,7 +5,7 @@ use std::time::Duration;
 use sim::gossip::network::Network;
 use sim::gossip::world::World;
 
-use crate::lan;
+use super::lan;
 
 const SOME_TIME: Duration = Duration::from_secs(180);
 

@@ -10,7 +10,7 @@ use gossip::delegate::NodeState;
 use sim::gossip::network::Network;
 use sim::gossip::world::World;
 
-use crate::lan;
+use super::lan;
 
 fn bound(members: usize) -> Duration {
     let config = gossip::memberlist::Config::lan("", ([127, 0, 0, 1], 1).into());

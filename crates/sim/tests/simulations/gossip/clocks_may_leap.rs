@@ -8,7 +8,7 @@ use std::time::Duration;
 use gossip::delegate::NodeState;
 use sim::gossip::world::World;
 
-use crate::lan;
+use super::lan;
 
 const MEMBERS: usize = 20;
 
