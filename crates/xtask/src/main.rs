@@ -43,8 +43,8 @@ const USAGE: &str = "Usage: cargo xtask <command>
   check [commit]            lints and quick tests of the crates that have changed (since that commit), and their users
   test [name]               unit tests, simulations, conformance, real agents, python-consul and grpcio
   ci [name]                 faults, the mesh, recorded logs, lint, python, twin, everyday, storm, moving, ui, manual
-  nightly [name]            new seeds, fuzzing, Consul 1.16.3, upgrades, the installation from git; a skip fails
-  tools                     installs the programs that some Rust tests need; as root, also Debian packages
+  nightly [name]            new seeds, fuzzing, a soak, Consul 1.16.3, upgrades, the installation from git; a skip fails
+  tools                     builds the tests, and installs the programs that they need; as root, also Debian packages
   lint                      format, Clippy, types and lints of Python, the workflows, and the dependencies
   fix                       formats, and applies what clippy can fix by itself
   package [binary]          builds a tarball, a Debian package and a container image into target/packages
@@ -80,10 +80,7 @@ fn main() -> ExitCode {
         ["test"] | ["test", _] => tiers::test(filter),
         ["ci"] | ["ci", _] => tiers::ci(filter),
         ["nightly"] | ["nightly", _] => tiers::nightly(filter),
-        ["tools"] => {
-            tiers::tools();
-            Ok(())
-        }
+        ["tools"] => tiers::tools(),
         ["lint"] => tiers::only(&lint::all),
         ["deny"] => tiers::only(&deny::jobs),
         ["twin"] => tiers::only_with_agent(&[&twin::alone, &twin::beside_consul]),

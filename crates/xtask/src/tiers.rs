@@ -1,5 +1,6 @@
 //! The commands that run checks. Each check belongs to one of `test`, `ci` and `nightly`. `check` is a part of `test`.
 
+use std::thread;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -19,6 +20,17 @@ const ONLY_IN_CI: &str = "only `.ci/run` has: lints, most faults, the mesh, reco
 
 /// Installs what some jobs need, and returns them. Two installations cannot run at once, so this precedes the queue.
 pub(crate) type Suite<'a> = &'a dyn Fn() -> Result<Vec<Job>>;
+
+const OTHER_CI_SUITES: &[Suite<'_>] = &[
+    &lint::all,
+    &python::others,
+    &twin::alone,
+    &everyday::beside_recording,
+    &storm::fixed_seeds,
+    &|| moving::from(moving::OLD_CONSUL, ""),
+    &ui::jobs,
+    &|| manual::jobs(""),
+];
 
 /// Lints and tests the crates that have changed since `base`, and their users.
 pub(crate) fn check(base: Option<&str>) -> Result<()> {
@@ -44,18 +56,8 @@ pub(crate) fn ci(filter: &str) -> Result<()> {
     let mut report = with_budget(CI_BUDGET);
     let programs = report.prepare("building the tests", rust_tests::build)?;
 
-    let suites: [Suite<'_>; 9] = [
-        &|| rust_tests::of_tier(&programs, Tier::Ci),
-        &lint::all,
-        &python::others,
-        &twin::alone,
-        &everyday::beside_recording,
-        &storm::fixed_seeds,
-        &|| moving::from(moving::OLD_CONSUL, ""),
-        &ui::jobs,
-        &|| manual::jobs(""),
-    ];
-    run_suites(report, &suites, filter)
+    let rust: Suite<'_> = &|| rust_tests::of_tier(&programs, Tier::Ci);
+    run_suites(report, &[&[rust], OTHER_CI_SUITES].concat(), filter)
 }
 
 pub(crate) fn nightly(filter: &str) -> Result<()> {
@@ -63,23 +65,32 @@ pub(crate) fn nightly(filter: &str) -> Result<()> {
     report.allows_skips = false;
     let programs = report.prepare("building the tests", rust_tests::build)?;
 
-    let suites: [Suite<'_>; 6] = [
+    let suites: [Suite<'_>; 7] = [
         &|| rust_tests::of_tier(&programs, Tier::Nightly),
         &twin::beside_consul,
         &everyday::beside_consul,
         &|| moving::from(moving::ORACLE, ""),
         &nightly::new_seeds,
+        &nightly::soak,
         &nightly::other_builds,
     ];
     run_suites(report, &suites, filter)
 }
 
-/// Installs the programs without which some Rust tests are skipped.
-pub(crate) fn tools() {
-    install::programs_for_tests();
-    if let Err(error) = python::envoy() {
-        eprintln!("==> {error:#}");
-    }
+/// Installs what `test` and `ci` can use. Downloads leave the cores idle, so it builds the tests meanwhile.
+pub(crate) fn tools() -> Result<()> {
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            install::programs_for_tests();
+
+            // A tier prepares its suites again, and then fails or skips.
+            let prepared = OTHER_CI_SUITES.iter().map(|suite| suite()).chain([python::main_job()]);
+            for error in prepared.filter_map(Result::err).chain(python::envoy().err()) {
+                eprintln!("==> {error:#}");
+            }
+        });
+        rust_tests::build().map(drop)
+    })
 }
 
 pub(crate) fn only(suite: Suite<'_>) -> Result<()> {

@@ -86,7 +86,7 @@ fn browser() -> Result<()> {
 }
 
 fn in_browser(python: &Path, agent: &str, arguments: &[&str]) -> Result<Command> {
-    let binary = fs::canonicalize(agent).context("the agent has been built")?;
+    let binary = std::path::absolute(agent)?;
     let mut command = Command::new(python);
     command.args(arguments).env("PYTHONPATH", SEARCH_PATH).env("CURULE_BIN", binary).env("CHROMIUM", BROWSER);
     Ok(command)
