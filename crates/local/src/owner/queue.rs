@@ -38,6 +38,8 @@ pub(super) struct Queue {
     stale: BTreeSet<FileId>,
     /// Those of them that belong to removed records. They can be removed even from a full disk.
     withdrawn: BTreeSet<FileId>,
+    /// The checks of refused registrations that the disk may have. There, such an ID may belong to another service.
+    uncertain: BTreeSet<FileId>,
     /// The files of what was registered again unchanged. They go with the next commit, in case the disk has lost them.
     repeated: BTreeSet<FileId>,
     /// The changes that have taken effect, and wait for the next commit.
@@ -92,6 +94,11 @@ impl Queue {
     pub(super) fn note_withdrawn(&mut self, files: BTreeSet<FileId>, after: &Local) {
         self.withdrawn.extend(files.iter().filter(|file| after.content(file).is_none()).cloned());
         self.note_stale(files);
+    }
+
+    /// Removing only an uncertain check could leave a service without it.
+    fn can_remove_alone(&self) -> bool {
+        self.withdrawn.is_disjoint(&self.uncertain)
     }
 
     pub(super) fn deadline(&self) -> Option<Duration> {
@@ -183,7 +190,8 @@ impl Owner {
     fn start_commit(&mut self, now: Now) {
         let (local, queue) = (&self.local, &mut self.queue);
         queue.withdrawn.retain(|file| local.content(file).is_none());
-        let removes_only = std::mem::take(&mut queue.removes_only) && !queue.withdrawn.is_empty();
+        let removes_only =
+            std::mem::take(&mut queue.removes_only) && !queue.withdrawn.is_empty() && queue.can_remove_alone();
         let is_due = !queue.repeated.is_empty() || queue.write_at.is_some_and(|at| at <= now.uptime);
         if !removes_only && !queue.is_held_up && !is_due {
             return;
@@ -237,6 +245,7 @@ impl Owner {
                 if has_new_files && self.queue.failure.take().is_some() {
                     self.effects.push(Effect::Log(Notice::DiskRecovered));
                 }
+                self.queue.uncertain.retain(|file| !commit.stale.contains(file));
                 self.answer_applied(commit.applied, None, now);
                 Disk::HasIt
             }
@@ -245,17 +254,20 @@ impl Owner {
                     self.effects.push(Effect::Log(Notice::DiskFailed { reason: reason.clone() }));
                 }
                 let queue = &mut self.queue;
-                queue.stale.extend(
-                    commit.stale.into_iter().chain(commit.files_of_changes.into_iter().filter(|_| *may_persist)),
-                );
+                queue.stale.extend(commit.stale);
+                if *may_persist {
+                    let checks = commit.files_of_changes.iter().filter(|file| matches!(file, FileId::Check(_)));
+                    queue.uncertain.extend(checks.cloned());
+                    queue.stale.extend(commit.files_of_changes);
+                }
                 if !queue.stale.is_empty() {
                     queue.write_at.get_or_insert(now.uptime + RETRY);
                 }
-                queue.removes_only = !commit.removes_only;
-                let tries_again =
-                    queue.removes_only && commit.withdrawn.iter().any(|file| self.local.content(file).is_none());
+
+                let has_removals = commit.withdrawn.iter().any(|file| self.local.content(file).is_none());
                 queue.withdrawn.extend(commit.withdrawn);
-                if tries_again {
+                queue.removes_only = !commit.removes_only && queue.can_remove_alone();
+                if queue.removes_only && has_removals {
                     queue.applied.extend(commit.applied);
                 } else {
                     self.answer_applied(commit.applied, Some(reason), now);

@@ -34,6 +34,7 @@ fn promises_are_kept_in_rare_cases() {
         (3035, "a check moves away from a service that waits for a comparison"),
         (6278, "a check moves to a service with another token, and the response is lost"),
         (5406, "a check moves to a service whose tags belong to the catalog, and the agent restarts"),
+        (1_798_883_693, "a hung commit gives a check ID to another service, and the first one is deregistered"),
     ] {
         assert_eq!(run(seed, Planted::Nothing).breaches, [""; 0], "{case}");
     }
