@@ -97,7 +97,8 @@ pub fn rpc_connections(data: &[u8]) {
     let whole = asked(data, usize::MAX);
     let dribbled = asked(data, CHUNK_BYTES);
     for calls in [&whole, &dribbled] {
-        let length: usize = calls.iter().map(|(method, args)| method.len() + args.len()).sum();
+        // A byte that is not UTF-8 becomes one replacement character.
+        let length: usize = calls.iter().map(|(method, args)| method.chars().count() + args.len()).sum();
         assert!(length <= data.len(), "{length} bytes of calls out of {}", data.len());
         for (_, args) in calls {
             assert_eq!(skip_value(args).map_err(|error| error.to_string()), Ok(args.len()));
