@@ -146,8 +146,6 @@ def run(seed: int, schedule: Schedule, home: Path, binary: Path, old: Path | Non
                 await_recovery(cluster, frozenset(clients.dead))
                 for agent in cluster.agents:
                     agent.forbid_exits()
-                if number in schedule.silent_after:
-                    doctor.expect_silence(cluster)
             doctor.expect_silence(cluster)
             cluster.expect("each check has judged enough", partial(has_had_load, cluster), seconds=EXTRA_LOAD_SECONDS)
             is_well = True

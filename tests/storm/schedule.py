@@ -4,9 +4,8 @@ A schedule is a list of episodes. The faults of an episode overlap, and the clus
 """
 
 import random
-from collections.abc import Sequence, Set
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from itertools import accumulate
 
 from cluster import Shape
 from faults import FAULTS
@@ -23,7 +22,6 @@ HEALTH = 0.1
 DURING_UPGRADES = ("kill", "pause", "partition", "loss")
 # The variants that `single` takes, where the first one is too mild.
 SEVERE = {"reload": "invalid", "loss": "40", "slow-disk": "1500"}
-KINDS_PER_CLUSTER = 3
 
 
 @dataclass(frozen=True)
@@ -47,8 +45,6 @@ class Schedule:
     # The first server is killed this many seconds after the servers were started.
     founding_kill: float | None
     episodes: list[list[Step]]
-    # `doctor` must be silent after the episodes with these numbers, so that no old finding passes for the next fault.
-    silent_after: Set[int] = frozenset()
 
     @property
     def needs_images(self) -> bool:
@@ -104,23 +100,6 @@ def single(seed: int, kind: str) -> Schedule:
     if fault.needs_managed:
         return Schedule(shape, None, [[Step(kind, "client", variant, 0, 0, seed)] for variant in fault.variants])
     return Schedule(shape, None, [[Step(kind, target, variant, 0, 4, seed)] for target in targets])
-
-
-def shared_clusters(kinds: Sequence[str]) -> list[list[str]]:
-    """Groups the kinds that leave a cluster as it was. Each of the others gets its own."""
-    faults = [FAULTS[kind] for kind in kinds]
-    harmless = [fault.name for fault in faults if not (fault.is_alone or fault.is_operation or fault.family)]
-
-    groups = [harmless[at : at + KINDS_PER_CLUSTER] for at in range(0, len(harmless), KINDS_PER_CLUSTER)]
-    return groups + [[kind] for kind in kinds if kind not in harmless]
-
-
-def in_turn(seed: int, kinds: Sequence[str]) -> Schedule:
-    singles = [single(seed, kind) for kind in kinds]
-    episodes = [episode for one in singles for episode in one.episodes]
-    return replace(
-        singles[0], episodes=episodes, silent_after=set(accumulate(len(one.episodes) for one in singles[:-1]))
-    )
 
 
 def _operation(rng: random.Random, operations: Sequence[str], accidents: Sequence[str]) -> list[Step]:

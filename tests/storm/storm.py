@@ -16,7 +16,7 @@ sys.path.append(str(Path(__file__).resolve().parents[1]))
 
 from faults import BY_HAND, FAULTS, MANAGED
 from run import run
-from schedule import Schedule, in_turn, plan, shared_clusters
+from schedule import Schedule, plan, single
 
 NAMESPACES = ["unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
 # A run ends with this program, even after a SIGKILL.
@@ -50,7 +50,7 @@ def parse() -> argparse.Namespace:
     add("--old", type=program, help="a binary of an earlier release: each run begins with an upgrade from it")
     add("--faults", type=fault_list, help="only some of these, with commas: " + " ".join(FAULTS))
     add("--managed", action="store_true", help="`curule cluster` sets the cluster up; certificates last a minute")
-    add("--each", action="store_true", help="each kind of fault once, without other faults at that time")
+    add("--each", action="store_true", help="one short run for each kind of fault, without other faults")
     add("--output", type=Path, default="target/storm", help="where failed runs are kept (default: target/storm)")
     add("--keep", action="store_true", help="also keeps the runs that have passed")
     add("--plan", action="store_true", help="only prints the schedules")
@@ -76,13 +76,13 @@ def parse() -> argparse.Namespace:
 
 
 def runs_of(options: argparse.Namespace) -> list[tuple[argparse.Namespace, int]]:
-    kinds = shared_clusters(options.faults) if options.each else [options.faults]
+    kinds = [[kind] for kind in options.faults] if options.each else [options.faults]
     return [(argparse.Namespace(**{**vars(options), "faults": own}), seed) for own in kinds for seed in options.seeds]
 
 
 def schedule_of(options: argparse.Namespace, seed: int) -> Schedule:
     if options.each:
-        schedule = in_turn(seed, options.faults)
+        schedule = single(seed, options.faults[0])
     else:
         schedule = plan(seed, options.seconds, options.faults, options.old is not None)
     return replace(schedule, shape=replace(schedule.shape, is_managed=True)) if options.managed else schedule
@@ -109,7 +109,7 @@ def run_in_namespaces(options: argparse.Namespace, seed: int) -> bool:
     with (home / "journal.txt").open("w") as journal:
         command = [*LEASH, *NAMESPACES, *WITH_LOOPBACK, sys.executable, "-B", __file__, *flags, f"--inside={home}"]
         subprocess.run(command, stdout=journal, stderr=journal, check=False)
-    name = ", ".join(options.faults) if options.each else f"seed {seed}"
+    name = options.faults[0] if options.each else f"seed {seed}"
     title, verdict = f"{name}, {time.monotonic() - start:.0f} s", home / "violations.txt"
     if not verdict.exists():
         title, lines = f"{title}: the test itself has failed", (home / "journal.txt").read_text().splitlines()[-5:]

@@ -1,7 +1,7 @@
 import unittest
 
 from faults import FAULTS
-from schedule import in_turn, plan, shared_clusters, single
+from schedule import plan, single
 
 EPISODES = [episode for seed in range(200) for episode in plan(seed, 300, list(FAULTS)).episodes]
 
@@ -33,15 +33,6 @@ class Schedules(unittest.TestCase):
 
     def test_rpc_port_alone_is_blocked_in_both_ways(self):
         self.assertEqual([step.variant for [step] in single(1, "blocked-rpc").episodes], ["all-servers", "one-server"])
-
-    def test_shared_clusters_have_each_kind_once(self):
-        groups = shared_clusters(list(FAULTS))
-
-        self.assertCountEqual([kind for group in groups for kind in group], FAULTS)
-        self.assertIn(["lost-data"], groups)
-        self.assertEqual(in_turn(1, groups[0]).silent_after, {2, 4})
-        for group in groups:
-            self.assertEqual({single(1, kind).shape for kind in group}, {in_turn(1, group).shape})
 
     def test_some_faults_overlap_no_others(self) -> None:
         for episode in EPISODES:
