@@ -17,7 +17,8 @@ INTERVAL = 30
 ROUNDS = 2
 ROUNDS_MAX = 6
 ROUND_SECONDS = 8
-# For the change, for the peers' going, and for their return. Whoever reports a crash within 1.3 s must report those too.
+# A program restarts when the list changes, when its peers stop, and when they return.
+# The agent reports a crash within 1.3 s, so it also reports a peer's restart of 3 s.
 RESTARTS_FOR_A_CHANGE = 3
 
 

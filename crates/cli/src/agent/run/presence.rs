@@ -274,7 +274,7 @@ impl<'a> Presence<'a> {
         }
     }
 
-    /// The next run does not bring back a check that somebody else has added.
+    /// Names the removed checks that are not in this run's definition. A later run will not register them.
     fn report_lost_checks(&self, before: &Listing) {
         let own = self.service.check_ids();
         let lost: Vec<_> = before.ordinary_check_ids().filter(|id| !own.contains(*id)).map(go::quote).collect();
