@@ -115,7 +115,7 @@ impl Page {
         Job::new(name, move |tally| self.run(Path::new(PROGRAMS)).map(|()| tally.pass())).costing(load, seconds)
     }
 
-    /// Installs what the page needs. An error says why this machine cannot run it.
+    /// Installs what the page needs, also before the agent is built. An error says why this machine cannot run it.
     fn prepare(&self) -> Result<()> {
         let needs: Vec<&str> = self.needs.iter().map(String::as_str).chain(["curl:curl"]).collect();
         debian_packages(&needs, "the manual uses it")?;
@@ -123,6 +123,10 @@ impl Page {
             debian_packages(&package::TOOLS, "the packages are built with it")?;
             create_debian_root()?;
         }
+        if self.place == Place::Host {
+            return Ok(());
+        }
+
         let empty = Page { place: self.place, needs: Vec::new(), script: String::new() };
         empty.run(Path::new(PROGRAMS)).context("no place to run it")
     }
