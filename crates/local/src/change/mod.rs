@@ -20,6 +20,8 @@ use state::catalog::NodeService;
 use state::health::{NODE_MAINTENANCE, SERVICE_MAINTENANCE};
 
 pub(crate) use self::draft::{Draft, Touch};
+pub use self::register::default_check_id;
+pub use self::shared_id::renamed_id;
 use crate::check::Status;
 use crate::check::definition::CheckDefinition;
 use crate::service::ServiceDefinition;

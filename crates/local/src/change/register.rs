@@ -246,7 +246,8 @@ pub(super) fn with_ids(checks: Vec<CheckType>, service: &NodeService) -> impl It
 }
 
 /// The ID of a service's only check, or of one of several.
-pub(super) fn default_check_id(service_id: &str, number: Option<usize>) -> String {
+#[must_use]
+pub fn default_check_id(service_id: &str, number: Option<usize>) -> String {
     match number {
         Some(number) => format!("service:{service_id}:{number}"),
         None => format!("service:{service_id}"),

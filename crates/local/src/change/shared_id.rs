@@ -18,7 +18,9 @@ use crate::{Local, LocalCheck};
 
 const SEPARATOR: char = '@';
 
-fn renamed_id(shared_id: &str, service_id: &str) -> String {
+/// The ID that a service's check gets when another check takes its own.
+#[must_use]
+pub fn renamed_id(shared_id: &str, service_id: &str) -> String {
     format!("{shared_id}{SEPARATOR}{service_id}")
 }
 

@@ -56,8 +56,8 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (
         "cli",
         &[
-            "platform", "go", "acl", "backup", "ca", "discover", "doctor", "filter", "hcl", "net", "replica", "state",
-            "wire", "xds",
+            "platform", "go", "acl", "backup", "ca", "discover", "doctor", "filter", "hcl", "local", "net", "replica",
+            "state", "wire", "xds",
         ],
     ),
     (

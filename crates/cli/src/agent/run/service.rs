@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use local::change::{default_check_id, renamed_id};
 use serde_json::{Value, json};
 use state::health::PROGRAM_RUNS;
 
@@ -106,11 +107,11 @@ impl Service {
         let body = self.body(&Circumstances::default());
         let numbered = body["Checks"].as_array().into_iter().flatten().zip(1..);
         let ids = numbered.map(|(check, number)| match text_of(check, "CheckID") {
-            "" => format!("service:{}:{number}", self.id()),
+            "" => default_check_id(self.id(), Some(number)),
             id => id.to_owned(),
         });
 
-        ids.flat_map(|id| [format!("{id}@{}", self.id()), id]).collect()
+        ids.flat_map(|id| [renamed_id(&id, self.id()), id]).collect()
     }
 
     fn own_address(&self) -> Option<String> {
