@@ -12,7 +12,7 @@ use crate::file::Urgency;
 use crate::outage::{Form, Sightings};
 use crate::reader::Event;
 use crate::store::{Class, Entry};
-use crate::{Answers, Cause, Digest, Found, Note, Question, Response, Serial};
+use crate::{Answers, Cause, Digest, Found, Note, ORIGIN, Question, Response, Serial};
 
 /// A known service keeps empty answers only while it has fewer forms, so that lookups of random tags displace nothing.
 const EMPTY_FORMS_MAX: usize = 16;
@@ -44,8 +44,11 @@ impl Kept {
     }
 
     fn knows_all_of(&self, other: &Kept) -> bool {
-        // A saved answer has only its age.
-        let is_later = self.sent.saturating_sub(self.found.meta.last_contact) > other.received;
+        // Each restart rounds the age of a saved answer up. So it may have arrived just before this process began.
+        let is_saved = self.received < ORIGIN;
+        let other_arrival = if is_saved { other.received } else { other.received.max(ORIGIN) };
+
+        let is_later = self.sent.saturating_sub(self.found.meta.last_contact) > other_arrival;
         self.found.meta.known_leader && is_later && self.current_at >= other.current_at
     }
 }
@@ -184,12 +187,12 @@ impl Answers {
 mod tests {
     use state::Index;
 
-    use super::{Duration, Found, Kept, QueryMeta, Response};
+    use super::{Duration, Found, Kept, ORIGIN, QueryMeta, Response};
     use crate::chunks::Chunked;
 
     /// An answer that was read in this second, from a server that was this many seconds behind.
     fn kept(index: u64, read_at: u64, lag: u64) -> Kept {
-        let read_at = Duration::from_secs(read_at);
+        let read_at = ORIGIN + Duration::from_secs(read_at);
         let last_contact = Duration::from_secs(lag);
         let meta = QueryMeta { index: Index(index), known_leader: true, last_contact, ..QueryMeta::default() };
         let found = Found { response: Response::new([0; _], Chunked::whole(Vec::new().into()), false), meta };
@@ -199,7 +202,9 @@ mod tests {
 
     #[test]
     fn a_lower_index_replaces_a_saved_answer_only_if_it_is_more_recent() {
-        let saved = Kept { current_at: Duration::from_secs(100), ..kept(10, 0, 0) };
-        assert_eq!([20, 0].map(|lag| kept(5, 110, lag).supersedes(&saved)), [false, true]);
+        let current_at = ORIGIN.saturating_sub(Duration::from_secs(3));
+        let saved = Kept { sent: Duration::ZERO, received: Duration::ZERO, current_at, ..kept(10, 0, 0) };
+
+        assert_eq!([20, 11, 9].map(|lag| kept(5, 10, lag).supersedes(&saved)), [false, false, true]);
     }
 }
