@@ -25,7 +25,7 @@ const LATE_NS: i64 = 2_000_000_000;
 const APPEND_BYTES_MAX: u64 = 1 << 20;
 /// The maximum number of unacknowledged appends with entries.
 const APPENDS_MAX: usize = 256;
-/// This many bytes under way count as a transfer.
+/// This many bytes under way count as a transfer, until all of them are acknowledged.
 pub(crate) const TRANSFER_BYTES: u64 = 16 << 10;
 /// The longest pause between empty appends to a peer that answers only heartbeats.
 const CHECK_TICKS_MAX: u64 = 10;
@@ -90,6 +90,8 @@ pub(crate) struct Flow {
     growth: u64,
     batches: VecDeque<Batch>,
     bytes_under_way: u64,
+    /// The last entry of the transfer. On a slow link, even its last few bytes take long.
+    transfer_end: u64,
     /// The highest commit index that the peer can take from the appends so far.
     told_commit: u64,
     appended_in: u64,
@@ -135,6 +137,7 @@ impl Flow {
     fn start_over(&mut self) {
         self.batches.clear();
         self.bytes_under_way = 0;
+        self.transfer_end = 0;
         self.growth = 0;
         self.credit = 0;
         self.told_commit = self.told_commit.min(self.position.matched);
@@ -190,6 +193,9 @@ impl Flow {
 
         self.batches.push_back(Batch { last, bytes, sent: self.now, sent_in: self.tick });
         self.bytes_under_way += bytes;
+        if self.bytes_under_way >= TRANSFER_BYTES {
+            self.transfer_end = last;
+        }
         if self.position.mode == Mode::Replicate {
             self.position.next = last + 1;
             self.credit = (self.credit + bytes).min(CREDIT_MAX);
@@ -280,6 +286,6 @@ impl Flow {
     }
 
     fn has_transfer(&self) -> bool {
-        self.position.mode == Mode::Snapshot || self.bytes_under_way >= TRANSFER_BYTES
+        self.position.mode == Mode::Snapshot || self.position.matched < self.transfer_end
     }
 }

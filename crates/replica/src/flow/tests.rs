@@ -71,6 +71,18 @@ fn entries_pay_for_heartbeats() {
 }
 
 #[test]
+fn a_transfer_lasts_until_its_last_entry_is_acknowledged() {
+    for (matched, expected) in [(1, 21), (2, 100)] {
+        let mut flow = flow(Mode::Replicate, true);
+        flow.appended(1, 19 * HEARTBEAT_PRICE, 0);
+        flow.appended(2, HEARTBEAT_PRICE, 0);
+
+        flow.observe(Position { matched, ..flow.position }, Moment(0), 0);
+        assert_eq!(heartbeats(&mut flow, Some(1)), expected);
+    }
+}
+
+#[test]
 fn reads_do_not_wait_for_a_tick_during_a_snapshot_on_a_fast_link() {
     let mut flow = flow(Mode::Snapshot, true);
     assert_eq!(heartbeats(&mut flow, Some(10)), 1);
