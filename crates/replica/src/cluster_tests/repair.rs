@@ -199,6 +199,24 @@ fn servers_from_before_a_recovery_keep_their_writes_until_the_operator_decides()
     assert!(pool.agree());
 }
 
+#[test]
+fn the_operator_may_name_a_server_of_the_other_history_that_this_one_has_not_met() {
+    let mut pool = grown_cluster_beside_an_image(1);
+    let leader = ["b", "c"].into_iter().find(|id| pool.replica(id).is_leader()).unwrap();
+    pool.add("d", None);
+    pool.add_learner(leader, "d");
+    pool.pass(3000);
+
+    let now = pool.now;
+    for address in ["a:8300", "unknown:8300"] {
+        assert!(pool.replica("a").discard_history(address, now).is_err());
+    }
+    pool.replica("a").discard_history("d:8300", now).unwrap();
+
+    pool.pass(8000);
+    assert_eq!((pool.leaders(), pool.keys("a")), (vec![number_of(leader)], 1));
+}
+
 /// Server `a` leads from an image of when it was alone. It has taken a write, and has added the others.
 fn grown_cluster_beside_an_image(starts: usize) -> Pool {
     let (mut pool, _) = Pool::started(&["a"]);

@@ -195,8 +195,7 @@ impl Replica {
             return Err(error.clone());
         }
 
-        let named = self.histories.rivals().find(|(peer, _)| peer.address == follow);
-        let Some(other) = named.map(|(_, rival)| rival.account.clone()) else {
+        let Some(other) = self.other_history_at(follow).cloned() else {
             let known: Vec<_> = self.histories.rivals().map(|(peer, _)| peer.address.as_str()).collect();
             let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
             return Err(Error::NoChange(format!(
@@ -205,6 +204,17 @@ impl Replica {
         };
         let own = self.account(true, now);
         self.meet(&own, &other, true, now).map(drop)
+    }
+
+    /// Without gossip, this server meets only the leader of another history. The operator may name any of its members,
+    /// unless that is a member here too.
+    fn other_history_at(&self, address: &str) -> Option<&Account> {
+        let lists = |configuration: &Configuration| configuration.peers.values().any(|peer| peer.address == address);
+        let is_own = lists(self.configuration());
+
+        let met = self.histories.rivals().filter(|(peer, _)| peer.address == address);
+        let listing = self.histories.rivals().filter(|(_, rival)| !is_own && lists(&rival.account.configuration));
+        met.chain(listing).next().map(|(_, rival)| &rival.account)
     }
 
     /// Compat: a server before 0.9.2 answers no hello, but says which cluster it is in. An empty server that has
