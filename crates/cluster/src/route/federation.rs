@@ -162,9 +162,9 @@ impl LocalServer {
     }
 
     /// A server that has not caught up cannot tell that a token does not exist, so the call needs another one.
-    pub(crate) async fn resolve_for_call(&self, token: &Secret) -> Result<Arc<dyn Authorizer>, Error> {
+    async fn resolve_for_call(&self, token: &Secret) -> Result<Arc<dyn Authorizer>, Error> {
         let may_lack_it = !self.has_caught_up() && !self.relays();
-        self.resolve(token)
+        self.resolve_recent(token)
             .await
             .map_err(|error| if may_lack_it && error.is_unknown_token() { Error::NoLeader } else { error })
     }

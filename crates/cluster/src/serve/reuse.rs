@@ -105,7 +105,13 @@ impl<'a> Batch<'a> {
         server.admit(query.spec())?;
         let may = match &self.last_token {
             Some((token, may)) if **token == read.token => Arc::clone(may),
-            _ => Arc::clone(&self.last_token.insert((&read.token, server.resolve_for_call(&read.token).await?)).1),
+            _ => match server.resolve(&read.token).await {
+                // The token may be new. In a call of its own, the read can wait for it without holding up the others.
+                Err(error) if error.is_unknown_token() && !(server.is_leader() && server.has_caught_up()) => {
+                    return Ok(ReadResult::default());
+                }
+                resolved => Arc::clone(&self.last_token.insert((&read.token, resolved?)).1),
+            },
         };
         let key = cache_key(read);
         let (answer, basis) = match server.read_shared(&*query, options, &may, Some(&key)).await? {

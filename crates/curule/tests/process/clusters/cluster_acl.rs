@@ -4,7 +4,7 @@
 use conformance::{Agent, Value, json};
 use nix::sys::signal::Signal;
 
-use crate::fixture::{Cluster, Fixture, RECOVERY, client, leading};
+use crate::fixture::{CALM, Cluster, Fixture, RECOVERY, client, leading};
 use crate::harness::wait_until;
 
 /// The initial management token.
@@ -55,6 +55,28 @@ fn a_new_token_is_good_everywhere_at_once() {
             ask(agent.get("/v1/operator/autopilot/configuration"));
             ask(agent.get("/v1/acl/token/self"));
         }
+    }
+}
+
+#[test]
+fn a_follower_that_lags_accepts_a_new_token() {
+    let cluster = Fixture::servers(1).acls().start();
+    let leader = &cluster.servers[0].1;
+    let (_home, follower) = crate::fixture::server("s2", &format!("{ACL} {CALM}"), &["-read-replica"], &[leader]);
+    let identity = json!({"ServiceIdentities": [{"ServiceName": "web"}]});
+
+    let accepts_new_token = |path| {
+        follower.signal(Signal::SIGSTOP);
+        leader.put("/v1/kv/backlog", "v".repeat(100_000)).header("X-Consul-Token", ROOT).status(200);
+        let token = made(leader, "/v1/acl/token", &identity);
+
+        follower.signal(Signal::SIGCONT);
+        follower.get(path).header("X-Consul-Token", token["SecretID"].as_str().unwrap()).send().code == 200
+    };
+
+    // On a busy machine, the follower may give up waiting.
+    for path in ["/v1/health/service/web?stale", "/v1/agent/services"] {
+        wait_until(path, || (0..10).all(|_| accepts_new_token(path)));
     }
 }
 
