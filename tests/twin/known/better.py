@@ -94,6 +94,17 @@ def _keeps_maintenance(d: Difference) -> bool:
     return is_replaced and all(row["CheckID"].startswith("_service_maintenance:") for row in unshared_rows(d))
 
 
+def _has_renamed_check(d: Difference) -> bool:
+    """The last write has taken a check's ID. The difference is the renamed check, or the result under that ID."""
+    suffixed = (row for row in unshared_rows(d) if row["CheckID"].endswith(f"@{row['ServiceID']}"))
+    shared_ids = {row["CheckID"].rpartition("@")[0] for row in suffixed}
+    is_registration = d.history[-1].kind in ("agent.add-service", "agent.add-check")
+
+    if d.place.startswith("body.*."):
+        return is_registration and d.row["CheckID"] in shared_ids
+    return is_registration and len(shared_ids) == len(unshared_rows(d))
+
+
 RULES = [
     Rule(
         "checks follow the name and tags of their service",
@@ -195,6 +206,15 @@ RULES = [
         "(missing) | […]",
         "…_service_maintenance:…",
         _keeps_maintenance,
+        Effect.END_RUN,
+    ),
+    Rule(
+        "a service keeps a check whose ID another one takes",
+        "agent/checks | health/state/…",
+        "body.…@… | body(more rows) | ….Status | ….Output",
+        "<one check, with the old result>",
+        "<two checks, each with its own>",
+        _has_renamed_check,
         Effect.END_RUN,
     ),
     # Consul changes its cached copy of a policy when it merges service rules.
