@@ -116,12 +116,12 @@ fn grpc_for_go() -> Result<PathBuf> {
     Ok(program)
 }
 
-/// The main job with py-consul and on a bad disk, the gRPC libraries, and the package that all suites share.
+/// The main job with py-consul and on a bad disk, the gRPC libraries, and the tests of the harness and the soak.
 pub(crate) fn others() -> Result<Vec<Job>> {
     let [_, (name, packages)] = CLIENTS;
     let mut jobs = with_each_agent(name, &environment(name, packages, "consul, requests")?);
 
-    jobs.extend([on_bad_disk()?, grpc_libraries()?, harness()?]);
+    jobs.extend([on_bad_disk()?, grpc_libraries()?, harness()?, soak_verdict()?]);
     Ok(jobs)
 }
 
@@ -154,6 +154,11 @@ fn flows(name: &str, python: &Path, folder: &str, start_agent: impl FnOnce(&Path
 fn harness() -> Result<Job> {
     let tests = with_own_agents(Command::new("python3"), "tests/harness/unit")?;
     Ok(Job::tests("a panic or an exit of an agent fails each suite", tests).costing(Load::Medium, 30))
+}
+
+fn soak_verdict() -> Result<Job> {
+    let tests = with_own_agents(Command::new("python3"), "tests/soak")?;
+    Ok(Job::tests("soak: its comparison finds planted faults", tests).costing(Load::Medium, 10))
 }
 
 /// This test mounts a small disk, and slows it down with `strace`.
