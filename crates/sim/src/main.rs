@@ -46,14 +46,14 @@ fn main() -> ExitCode {
     match run(&arguments) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("sim: {error:#}\n\n{USAGE}");
+            eprintln!("sim: {error:#}");
             ExitCode::FAILURE
         }
     }
 }
 
 fn run(arguments: &[String]) -> Result<()> {
-    let [experiment, flags @ ..] = arguments else { bail!("no experiment given") };
+    let [experiment, flags @ ..] = arguments else { bail!("no experiment given\n\n{USAGE}") };
     if experiment == "cluster" {
         return cluster(flags);
     }
@@ -75,7 +75,7 @@ fn run(arguments: &[String]) -> Result<()> {
         "lifeguard" => lifeguard(&plan),
         "members" => members(&plan)?,
         "outage" => outages(&plan),
-        _ => bail!("no such experiment: {experiment}"),
+        _ => bail!("no such experiment: {experiment}\n\n{USAGE}"),
     }
     Ok(())
 }
@@ -100,7 +100,7 @@ fn cluster(flags: &[String]) -> Result<()> {
             "--foundings" => foundings = Some(number(name, value)?),
             "--first" => first = number(name, value)?,
             "--rules" => rules = Some(value.as_str()),
-            _ => bail!("no such flag: {name}"),
+            _ => bail!("no such flag: {name}\n\n{USAGE}"),
         }
     }
     let foundings = foundings.unwrap_or(3 * seeds);
@@ -166,7 +166,7 @@ fn run_all(what: &str, flags: &[String], run: impl Fn(u64) -> Outcome + Sync) ->
         match flag {
             [name, value] if name == "--seeds" => seeds = number(name, value)?,
             [name, value] if name == "--first" => first = number(name, value)?,
-            _ => bail!("no such flag: {}", flag.join(" ")),
+            _ => bail!("no such flag: {}\n\n{USAGE}", flag.join(" ")),
         }
     }
     let (wrong, figures) = run_seeds(first, seeds, run);
@@ -200,7 +200,7 @@ fn plan(flags: &[String]) -> Result<Plan> {
                 plan.members = sizes.collect::<Result<_>>()?;
             }
             "--loss" => plan.loss = number::<f64>(name, value)?.clamp(0.0, 90.0) / 100.0,
-            _ => bail!("no such flag: {name}"),
+            _ => bail!("no such flag: {name}\n\n{USAGE}"),
         }
     }
     Ok(plan)
