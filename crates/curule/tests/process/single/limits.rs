@@ -13,8 +13,6 @@ use crate::harness::{Home, wait_until};
 
 const CONNECTIONS: usize = 8;
 const TIMEOUTS: &str = r#"http_config { read_header_timeout = "3s" read_timeout = "3s" write_timeout = "3s" }"#;
-/// Longer than each of the [`TIMEOUTS`].
-const LONG: Duration = Duration::from_secs(5);
 /// A test that waits longer than this has failed.
 const TOO_LONG: Duration = Duration::from_secs(50);
 
@@ -148,58 +146,38 @@ fn slow_clients_time_out_but_blocking_queries_do_not() {
         agent.put(format!("/v1/kv/large/{number}"), "v".repeat(LARGE_VALUE)).expect(200, "true");
     }
     let to = agent.http;
+
+    // Clients keep connections for minutes, and one that is just being closed would cost them a request.
+    let mut idle = kept(to);
+    let mut parked = connect(to);
+    let request = format!("GET /v1/kv/watched?index={index} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n");
+    parked.write_all(request.as_bytes()).expect("the agent takes it");
+
+    // The agent starts to wait only when it has encoded the response, which takes long on a busy machine.
+    let mut deaf = connect(to);
+    deaf.write_all(b"GET /v1/kv/large?recurse HTTP/1.1\r\nHost: a\r\n\r\n").expect("the agent takes it");
+    deaf.peek(&mut [0]).expect("the response begins");
+
     std::thread::scope(|scope| {
         let head = scope.spawn(move || drip(to, "GET /v1/status/leader HTTP/1.1\r\nHost: a\r\n", "X-Slow: 1\r\n"));
         let silent = scope.spawn(move || drip(to, "GET /v1/sta", ""));
         let body = scope.spawn(move || drip(to, "PUT /v1/kv/slow HTTP/1.1\r\nContent-Length: 9\r\n\r\nx", ""));
-        // Clients keep connections for minutes, and one that is just being closed would cost them a request.
-        let idle = scope.spawn(move || {
-            let mut stream = kept(to);
-            std::thread::sleep(LONG);
-            is_served(&mut stream)
-        });
-        let deaf = scope.spawn(move || {
-            let mut stream = connect(to);
-            stream.write_all(b"GET /v1/kv/large?recurse HTTP/1.1\r\nHost: a\r\n\r\n").expect("the agent takes it");
-            // The agent starts to wait only when it has encoded the response, which takes long on a busy machine.
-            stream.set_read_timeout(Some(TOO_LONG)).expect("the socket takes a timeout");
-            stream.peek(&mut [0]).expect("the response begins");
-            std::thread::sleep(LONG + Duration::from_secs(2));
-            let mut taken = Vec::new();
-            // The connection may end in any way, but it ends before the response does.
-            let _ = stream.read_to_end(&mut taken);
-            taken.len()
-        });
-        let parked = scope.spawn(move || {
-            let mut stream = connect(to);
-            // It is answered when all others are done, which takes longer on a busy machine.
-            stream.set_read_timeout(Some(Duration::from_secs(300))).expect("the socket takes a timeout");
-            let start = Instant::now();
-            let path = format!("/v1/kv/watched?index={index}&wait=300s");
-            let request = format!("GET {path} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n");
-            stream.write_all(request.as_bytes()).expect("the agent takes it");
-            let mut answer = String::new();
-            stream.read_to_string(&mut answer).expect("it is answered");
-            (start.elapsed(), answer)
-        });
-        let start = Instant::now();
+
         for (what, dropped) in [("a slow head", head), ("half a head", silent), ("half a body", body)] {
             let (after, answer) = dropped.join().expect("it does not panic");
             assert!(after < TOO_LONG, "{what} was borne with for {after:?}");
             assert!(!answer.starts_with("HTTP/1.1 200 "), "{what}: {answer}");
         }
-        assert!(idle.join().expect("it does not panic"), "an idle connection was closed");
-        let taken = deaf.join().expect("it does not panic");
-        assert!(taken < LARGE_VALUES * LARGE_VALUE, "a client that does not read was waited for");
-        // By now, the blocking query has waited longer than the clients that were dropped. Its thread may have started
-        // a little later than they did.
-        std::thread::sleep((LONG + Duration::from_secs(1)).saturating_sub(start.elapsed()));
-        agent.put("/v1/kv/watched", "2").expect(200, "true");
-        let (waited, answer) = parked.join().expect("it does not panic");
-        assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");
-        assert!(answer.contains("\"Mg==\""), "{answer}");
-        assert!(waited >= LONG, "it was parked for {waited:?} only");
     });
+    wait_until("a client that does not read is dropped", || deaf.write_all(b"\r\n").is_err());
+
+    // These two have now waited longer than all that were dropped.
+    assert!(is_served(&mut idle), "an idle connection was closed");
+    agent.put("/v1/kv/watched", "2").expect(200, "true");
+
+    let mut answer = String::new();
+    parked.read_to_string(&mut answer).expect("it is answered");
+    assert!(answer.starts_with("HTTP/1.1 200 ") && answer.contains("\"Mg==\""), "{answer}");
     agent.get("/v1/kv/slow").status(404);
 }
 
