@@ -207,13 +207,15 @@ impl Replica {
     }
 
     /// Without gossip, this server meets only the leader of another history. The operator may name any of its members,
-    /// unless that is a member here too.
+    /// unless a member here has that ID or address.
     fn other_history_at(&self, address: &str) -> Option<&Account> {
-        let lists = |configuration: &Configuration| configuration.peers.values().any(|peer| peer.address == address);
-        let is_own = lists(self.configuration());
+        let own = &self.configuration().peers;
+        let is_own = |number| own.contains_key(number) || own.values().any(|peer| peer.address == address);
+        let is_named = |(number, peer): (_, &Peer)| peer.address == address && !is_own(number);
 
         let met = self.histories.rivals().filter(|(peer, _)| peer.address == address);
-        let listing = self.histories.rivals().filter(|(_, rival)| !is_own && lists(&rival.account.configuration));
+        let listing =
+            self.histories.rivals().filter(|(_, rival)| rival.account.configuration.peers.iter().any(is_named));
         met.chain(listing).next().map(|(_, rival)| &rival.account)
     }
 
