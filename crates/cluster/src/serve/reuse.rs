@@ -103,13 +103,14 @@ impl<'a> Batch<'a> {
             return Ok(ReadResult::default());
         };
         server.admit(query.spec())?;
+
+        // The token of a followed response is not new: this server has accepted it before.
+        let may_lack_token = read.follows.is_none() && !(server.is_leader() && server.has_caught_up());
         let may = match &self.last_token {
             Some((token, may)) if **token == read.token => Arc::clone(may),
             _ => match server.resolve(&read.token).await {
-                // The token may be new. In a call of its own, the read can wait for it without holding up the others.
-                Err(error) if error.is_unknown_token() && !(server.is_leader() && server.has_caught_up()) => {
-                    return Ok(ReadResult::default());
-                }
+                // In a call of its own, the read can wait for a new token without holding up the others.
+                Err(error) if error.is_unknown_token() && may_lack_token => return Ok(ReadResult::default()),
                 resolved => Arc::clone(&self.last_token.insert((&read.token, resolved?)).1),
             },
         };
