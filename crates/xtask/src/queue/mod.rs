@@ -54,6 +54,11 @@ pub(crate) fn run(mut waiting: Vec<Job>, cores: usize, report: &mut Report) {
             report.announce(&format!("{done}/{total} {outcome}"));
             report.add(outcome);
         } else {
+            // The output of such a job may be in the middle of a line.
+            if loads.contains(&Load::Exclusive) {
+                println!();
+            }
+
             let names: Vec<&str> = running.values().map(|(name, _)| name.as_str()).collect();
             report.announce(&format!("{done}/{total} running: {}", names.join("; ")));
         }
