@@ -156,6 +156,8 @@ fn an_agent_that_has_missed_a_rotation_gets_the_gossip_key_for_a_valid_jwt() {
     };
     let client = home.start_alone();
     wait_until("it has joined", is_alive);
+    // Until it knows the server too, it cannot announce that it leaves.
+    home.logged("Join cluster completed");
     client.end(Signal::SIGINT);
     wait_until("it has left", || !is_alive());
 
