@@ -13,7 +13,7 @@ use net::grpc::server::{Acceptors, Server, Socket};
 use net::grpc::{KeepAlive, Method, Methods};
 use tokio::task::JoinSet;
 
-use crate::listeners::{cannot_listen, own_socket};
+use crate::listeners::{cannot_listen, own_socket, socket_mode};
 
 /// The default of `ports.grpc` with `-dev`.
 const DEV_PORT: u16 = 8502;
@@ -120,7 +120,7 @@ fn bind(runtime: &Runtime, addresses: &[Listen], is_default: bool) -> Result<Vec
     for listen in addresses {
         let bound = match listen {
             Listen::Socket(address) => net::listen::tcp(*address, KeepAlive::DEFAULT.interval).map(Socket::Tcp),
-            Listen::Unix(path) => net::listen::unix(path).map(Socket::Unix),
+            Listen::Unix(path) => net::listen::unix(path, socket_mode(runtime)).map(Socket::Unix),
         };
         match bound {
             Ok(socket) => sockets.push(socket),

@@ -55,12 +55,16 @@ impl Listeners {
     }
 
     fn open_http(&mut self, runtime: &Runtime, api: &Arc<Api>, inherited: &mut Inherited) -> Result<(), String> {
-        for listen in &runtime.addresses.http {
+        // A script that has waited for the port expects the Unix sockets too.
+        let mut addresses = Vec::from_iter(&runtime.addresses.http);
+        addresses.sort_by_key(|listen| matches!(listen, Listen::Socket(_)));
+
+        for listen in addresses {
             match listen {
                 Listen::Socket(address) => self.open_tcp(api, *address, None, inherited)?,
                 Listen::Unix(path) => {
-                    let listener =
-                        api::http::Listener::unix(path).map_err(|error| cannot_listen("tcp", listen, &error))?;
+                    let listener = api::http::Listener::unix(path, socket_mode(runtime))
+                        .map_err(|error| cannot_listen("tcp", listen, &error))?;
                     own_socket(runtime, listen)?;
                     self.serve_http(api, listener, Duration::ZERO);
                 }
@@ -146,6 +150,11 @@ pub(crate) fn dns_sources(runtime: &Runtime, role: &Role) -> Result<dns::Sources
         }),
         settings: Arc::new(ArcSwap::from_pointee(settings::dns(runtime)?)),
     })
+}
+
+/// If `unix_sockets` is invalid, [`own_socket`] stops the agent.
+pub(crate) fn socket_mode(runtime: &Runtime) -> Option<u32> {
+    settings::socket_owner(&runtime.unix_sockets).ok()?.mode
 }
 
 /// Applies `unix_sockets` to a Unix socket that was just bound.

@@ -44,13 +44,13 @@ fn set_tcp_options(socket: &Socket, keep_alive: Duration) -> io::Result<()> {
     socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(keep_alive).with_interval(keep_alive))
 }
 
-/// Listens on a Unix socket, and replaces one that a crash left behind.
+/// Listens on a Unix socket, and replaces one that a crash left behind. It has its `mode` before a client can connect.
 #[expect(clippy::disallowed_methods, reason = "runs at start-up")]
-pub fn unix(path: &Path) -> io::Result<UnixListener> {
+pub fn unix(path: &Path, mode: Option<u32>) -> io::Result<UnixListener> {
     platform::Feature::UnixSockets.require()?;
     match std::fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => sockets::listen_unix(path, None),
+        _ => sockets::listen_unix(path, mode),
     }
 }
 

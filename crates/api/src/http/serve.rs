@@ -96,8 +96,8 @@ impl Listener {
     }
 
     /// Binds a Unix socket, and replaces one that a crash left behind. [`SocketOwner::own`] changes its owner.
-    pub fn unix(path: &Path) -> io::Result<Self> {
-        Ok(Listener::Unix(net::listen::unix(path)?))
+    pub fn unix(path: &Path, mode: Option<u32>) -> io::Result<Self> {
+        Ok(Listener::Unix(net::listen::unix(path, mode)?))
     }
 
     /// The TCP address that was bound.
