@@ -66,6 +66,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as home:
         agent = Agent(Path(home), "server", options.address, server=True, bootstrap=True)
         peer = Agent(Path(home), "peer", options.address.rsplit(".", 1)[0] + ".253", server=True, bootstrap=True)
+        client = Agent(Path(home), "client", options.address.rsplit(".", 1)[0] + ".252", retry_join=[options.address])
         stated = re.search(r"feature level (\d+)", subprocess.check_output([options.binary, "version"], text=True))
         level = int(stated[1]) if stated else 0
         if level >= 6:
@@ -75,6 +76,9 @@ def main() -> None:
             wait_until("the server leads", lambda: agent.get("catalog/service/consul") and agent.get("acl/policies"))
             workload = Workload(agent, options.seed, peer if level >= 6 else None)
             (agent.data / "states").mkdir()
+            if level >= 12:
+                client.launch(options.binary)
+                wait_until("the client agent has a server", lambda: client.get("catalog/node/client"))
             for number in range(1, options.states + 1):
                 if number == options.states and not options.quick:
                     time.sleep(TOMBSTONE_SECONDS)
@@ -83,13 +87,15 @@ def main() -> None:
                     restore(agent, number - 2)
                 if number % 10 == 5:
                     workload.delete_all_keys()
+                # A server that is alone gives its own writes no identity.
+                workload.agent = client if level >= 12 and number % 3 == 1 else agent
                 for _ in range(100):
                     workload.step()
                 save(agent, number)
             if level >= 4:
                 follow(agent, options.binary, options.seed, options.states + 1)
         finally:
-            kill_all([agent, peer])
+            kill_all([agent, peer, client])
         with tarfile.open(options.output, "w:gz") as output:
             for name in ("raft", "states"):
                 output.add(agent.data / name, name, filter=lambda file: None if "snapshots" in file.name else file)

@@ -16,6 +16,7 @@ use state::kv::extension::Extension;
 use state::kv::{EntryRecord, Key};
 use state::member::MemberRecord;
 use state::peering::PeeringCommand;
+use state::receipt::WriteId;
 use state::snapshot::{Foreign, Record, Restore};
 use state::tombstone::Tombstone;
 use state::{Command, Index, Level, Limits, State};
@@ -49,6 +50,8 @@ const KEY_EXPIRY: MessageType = MessageType::new(119).expect("the highest bit is
 const KEY_HISTORY: MessageType = MessageType::new(118).expect("the highest bit is not set");
 /// Curule's entry about the members of a managed cluster.
 const MEMBER: MessageType = MessageType::new(117).expect("the highest bit is not set");
+/// Curule's record of receipts, and its entry with a [`WriteId`]. The entry of the write's command follows that.
+const RECEIPT: MessageType = MessageType::new(112).expect("the highest bit is not set");
 /// The row of the index table that carries TTLs, history and members. Consul stores the row, with the index zero.
 const EXTENSION_ROW: &str = "curule-extension";
 /// Flags entries that older versions may skip.
@@ -218,8 +221,26 @@ pub fn word(command: &Command) -> &'static str {
     }
 }
 
-/// Decodes a log entry. Returns `None` if it can be skipped.
+/// Puts the identity of a write before its entry. With an empty entry, the result is a barrier.
+#[must_use]
+pub fn with_id(id: &WriteId, entry: &[u8]) -> Vec<u8> {
+    [&[RECEIPT.number()], &id.encode_length_delimited_to_vec()[..], entry].concat()
+}
+
+/// Decodes the command of a log entry. Returns `None` if it has none.
 pub fn decode(entry: &[u8]) -> Result<Option<Command>, Error> {
+    Ok(decode_with_id(entry)?.1)
+}
+
+/// Like [`decode`], with the identity of the write.
+pub fn decode_with_id(entry: &[u8]) -> Result<(Option<WriteId>, Option<Command>), Error> {
+    let Some(mut rest) = entry.strip_prefix(&[RECEIPT.number()]) else { return Ok((None, decode_command(entry)?)) };
+
+    let id = WriteId::decode_length_delimited(&mut rest).map_err(Error::Protobuf)?;
+    Ok((Some(id), if rest.is_empty() { None } else { decode_command(rest)? }))
+}
+
+fn decode_command(entry: &[u8]) -> Result<Option<Command>, Error> {
     let log_entry::Record { kind, ignorable, body } = log_entry::split(entry).ok_or(Error::Empty)?;
     let command = match kind {
         MessageType::REGISTER => match msgpack::from_slice::<RegisterRequest>(body)? {
@@ -366,6 +387,7 @@ fn write_record(writer: &mut state_bin::Writer<&mut dyn Write>, record: Record) 
         Record::Restored(index) => writer.write(RESTORED, &index),
         Record::FeatureLevel(level) => writer.write(FEATURE_LEVEL, &level),
         Record::Migration(record) => writer.write(MIGRATION, &record),
+        Record::Receipt(record) => writer.write(RECEIPT, &record),
         Record::Index { name, value } => {
             writer.write(MessageType::INDEX, &IndexRow { key: name, value, ..IndexRow::default() })
         }
@@ -449,6 +471,7 @@ pub(crate) fn read_record(kind: MessageType, body: &[u8], no_session: &Arc<str>)
         RESTORED => Record::Restored(value(body)?),
         FEATURE_LEVEL => Record::FeatureLevel(known_level(body)?),
         MIGRATION => Record::Migration(value(body)?),
+        RECEIPT => Record::Receipt(value(body)?),
         MessageType::INDEX => match value(body)? {
             IndexRow { member: Some(record), .. } => Record::Member(record),
             IndexRow { extension: Some(record), .. } => Record::KvExtension(record),

@@ -95,7 +95,11 @@ fn table(record: &Record) -> Option<&'static str> {
         // These only decide `X-Consul-Index`. Older releases left harmless differences in them.
         Record::Index { .. } | Record::Tombstone(_) => return None,
         // These are not among `State::records`.
-        Record::LockDelay(_) | Record::Restored(_) | Record::FeatureLevel(_) | Record::Migration(_) => return None,
+        Record::LockDelay(_)
+        | Record::Restored(_)
+        | Record::FeatureLevel(_)
+        | Record::Migration(_)
+        | Record::Receipt(_) => return None,
     })
 }
 

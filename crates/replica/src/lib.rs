@@ -42,6 +42,7 @@ mod outage;
 mod pace;
 mod peers;
 mod probe;
+mod receipt;
 mod recovery;
 mod repair;
 mod replication;
@@ -595,10 +596,10 @@ impl Replica {
             if !is_change && entry.data.is_empty() {
                 self.abandon_restore(turn);
             }
-            let command = if is_change || is_piece || is_step || entry.data.is_empty() {
-                None
+            let (write_id, command) = if is_change || is_piece || is_step || entry.data.is_empty() {
+                (None, None)
             } else {
-                codec::decode(&entry.data)
+                codec::decode_with_id(&entry.data)
                     .map_err(|error| self.fence(format!("log entry {} cannot be applied: {error}", entry.index)))?
             };
             if is_piece && !self.is_restoring() {
@@ -608,14 +609,15 @@ impl Replica {
             let is_write = is_piece
                 || is_step
                 || command.as_ref().is_some_and(|command| self.counts_as_write(command, &self.state));
-            let outcome = match command {
-                Some(command) if self.state.migration().is_some() => {
+            let outcome = match (write_id, command) {
+                (Some(id), command) => Some(self.apply_once(index, (id, command), is_observed, now, turn)),
+                (None, Some(command)) if self.state.migration().is_some() => {
                     self.apply_for_consul(&entry.data, &command, now, turn)
                 }
-                Some(command) => Some(self.apply_command(index, command, is_observed, now, turn)),
-                None if is_step => Some(self.apply_step(&entry, now, turn)?),
-                None if is_piece => Some(self.apply_piece(&entry, index, now, turn)),
-                None => {
+                (None, Some(command)) => Some(self.apply_command(index, command, is_observed, now, turn)),
+                (None, None) if is_step => Some(self.apply_step(&entry, now, turn)?),
+                (None, None) if is_piece => Some(self.apply_piece(&entry, index, now, turn)),
+                (None, None) => {
                     self.state.advance(index);
                     digest::checkpoint_id(&entry.data).map(|id| {
                         turn.checkpoint = Some(Box::new(digest::Checkpoint { id, state: self.state.clone() }));

@@ -232,6 +232,7 @@ pub fn replacement(received: Received, applied: Index, current: &State) -> Resul
     };
     state.restored_at(Index(index.0.max(applied.0) + 1), current.level());
     state.keep_members_of(current);
+    state.keep_receipts_of(current, index);
     Ok(state)
 }
 

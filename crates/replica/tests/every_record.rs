@@ -48,6 +48,7 @@ fn kind(record: &Record) -> &'static str {
         Record::PeeringSecrets(_) => "peering secrets",
         Record::LockDelay(_) => "lock-delay",
         Record::Restored(_) => "restored",
+        Record::Receipt(_) => "receipt",
         Record::Member(_) => "member",
         Record::FeatureLevel(_) => "feature level",
         Record::Index { .. } => "index",
@@ -56,7 +57,7 @@ fn kind(record: &Record) -> &'static str {
     }
 }
 
-const KINDS: usize = 31;
+const KINDS: usize = 32;
 
 fn decode<T: DeserializeOwned>(text: &str) -> T {
     json::from_slice(text.as_bytes(), Options::STRICT).unwrap()
@@ -65,6 +66,10 @@ fn decode<T: DeserializeOwned>(text: &str) -> T {
 fn full() -> State {
     let mut state = read_state(&BEGINNING.concat()[..], Limits::default()).unwrap();
     state.restored_at(Index(1000), state::Level::LATEST);
+    for (number, outcome) in [(3, Some(&Outcome::Created("id".to_owned()))), (4, None)] {
+        let id = state::receipt::WriteId { origin: u64::MAX, number, open: vec![0, 1, 2], ..Default::default() };
+        state.record_write(id, outcome);
+    }
     let entry = br#"{"Kind": "service-defaults", "Name": "web", "Protocol": "http", "Meta": {"a": "b"}}"#;
     let entry = Box::new(Entry::from_tree(&json::from_slice(entry, Options::STRICT).unwrap()).unwrap());
     let commands = [

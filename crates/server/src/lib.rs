@@ -43,6 +43,7 @@ mod troubles;
 mod upkeep;
 mod watch;
 mod watchdog;
+mod write;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -53,19 +54,16 @@ use std::time::{Duration, Instant};
 
 use acl::{Authorizer, DefaultPolicy};
 use arc_swap::{ArcSwap, ArcSwapOption};
-use futures_util::future::BoxFuture;
-use net::meter::{millis, record_ms};
+use net::meter::record_ms;
 use net::rpc::Dialer;
 use parking_lot::Mutex;
 pub use replica::Timing;
 use replica::founding::{BootstrapRequest, BootstrapStatus};
 use replica::leader::{Member, Report};
-use replica::{Change, Configuration, Lease, LogStore, MemoryLog, Moment, RaftMessage, Replica, codec};
+use replica::{Change, Configuration, Lease, LogStore, MemoryLog, Moment, RaftMessage, Replica};
 use state::kv::Key;
-use state::kv::history::Stamp;
 use state::session::Session;
-use state::txn::{TxnRead, TxnResponse};
-use state::{Command, Index, Limits, Outcome, ReadSet, State};
+use state::{Command, Index, Limits, Outcome, State};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{oneshot, watch as changing};
 use tokio_util::sync::CancellationToken;
@@ -750,82 +748,6 @@ impl Server {
         &self.shared.registry
     }
 
-    /// Authorizes, validates, replicates and applies a command. Returns its outcome once it is durable.
-    ///
-    /// The command is proposed by this call, so that the future does not have to hold it.
-    pub fn write<'a>(&'a self, command: Command, may: &'a dyn Authorizer) -> BoxFuture<'a, Result<Outcome, Error>> {
-        self.propose(command, may).unwrap_or_else(|error| Box::pin(std::future::ready(Err(error))))
-    }
-
-    /// Checks a command and queues it for the replica. The future waits for the outcome.
-    fn propose<'a>(
-        &'a self,
-        mut command: Command,
-        may: &'a dyn Authorizer,
-    ) -> Result<BoxFuture<'a, Result<Outcome, Error>>, Error> {
-        let state = self.state();
-        command.authorize(&state, may)?;
-        command.prepare(&state)?;
-        // Authorize again: preparing the command may have changed which resources it affects.
-        command.authorize(&state, may)?;
-        if let Command::Txn(request) = &command {
-            // Transactions report errors per operation.
-            let refusals = request.refusals(&state, may);
-            if !refusals.is_empty() {
-                return Ok(Box::pin(std::future::ready(Ok(Outcome::Txn(TxnResponse::failed(refusals))))));
-            }
-        }
-        self.refuse_growth(&command, &state)?;
-        command.stamp(&state, || {
-            let anonymous = may.secret().map(|_| state::acl::ANONYMOUS_ID);
-            let (accessor, subject) = (may.accessor().or(anonymous).map(Arc::from), may.subject().map(Arc::from));
-            Stamp { time: wall_clock(), accessor, subject }
-        });
-        let level = state.level();
-        drop(state);
-        if let Command::Txn(request) = &command
-            && request.is_read_only()
-        {
-            // Read-only transactions need no permission, so they must not be able to grow the log.
-            let read = TxnRead { ops: request.ops.clone() };
-            return Ok(Box::pin(async move {
-                self.confirm().await?;
-                let found = state::execute(&read, &self.state(), &mut ReadSet::default(), may)?;
-                Ok(Outcome::Txn(found.answer))
-            }));
-        }
-        if command.level() > level {
-            return Ok(Box::pin(async move {
-                self.require_level(command.level()).await?;
-                self.propose(command, may)?.await
-            }));
-        }
-        let started = Instant::now();
-        let data = codec::encode(&command).map_err(unfit)?;
-        // Log entries must stay readable forever, so check that this one decodes.
-        codec::decode(&data).map_err(unfit)?;
-        let (answer, outcome) = oneshot::channel();
-        let meter = &self.shared.meters.requests;
-        let (locks, timer) = (Locks::of(&command), meter.timer(&command));
-        self.inbox.send(Request::Write(Write { data, locks, answer }))?;
-        Ok(Box::pin(async move {
-            let outcome = self.await_answer(outcome).await??;
-            let took = millis(started.elapsed());
-            meter.commit.record(took);
-            if let Some(timer) = timer {
-                timer.record(took);
-            }
-            match outcome {
-                Outcome::Failed(error) => Err(Error::Refused(error)),
-                Outcome::Txn(mut response) => {
-                    response.redact(may);
-                    Ok(Outcome::Txn(response))
-                }
-                outcome => Ok(outcome),
-            }
-        }))
-    }
-
     /// Resets the expiry of a session; `None` when it does not exist.
     pub async fn renew_session(&self, id: &str, may: &dyn Authorizer) -> Result<Option<Arc<Session>>, Error> {
         let started = Instant::now();
@@ -887,8 +809,4 @@ impl Server {
         }
         Err(Error::TimedOut)
     }
-}
-
-fn unfit(error: codec::Error) -> Error {
-    Error::Refused(state::Error::failed(format!("the request cannot be stored: {error}")))
 }

@@ -13,4 +13,6 @@ pub mod local;
 pub mod member;
 pub mod migration;
 pub mod outage;
+pub mod receipt;
 pub mod routing;
+pub mod servers;

@@ -3,7 +3,8 @@
 //! A client agent and two datacenters of three servers follow a random timeline of elections, crashes and freezes.
 //! Each agent sees that timeline with a delay. Requests and responses get lost, and errors travel as text.
 //!
-//! The invariant: a write is executed at most once, and not at all if its error says so.
+//! The invariant: one attempt of a write is executed at most once, and not at all if its error says so. `receipt.rs` has
+//! the repeats.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -155,8 +156,14 @@ impl World {
     /// The loop of one agent.
     fn call(&mut self, agent: usize, patience: Patience, began: Duration) -> Ended {
         let is_repeatable = !self.outcome.is_write || self.bug == Some(Bug::RepeatableWrite);
-        let mut router =
-            Router::new(Plan { needs_leader: true, is_repeatable, hold: HOLD, blocks: Duration::ZERO, patience });
+        let mut router = Router::new(Plan {
+            needs_leader: true,
+            is_repeatable,
+            has_identity: true,
+            hold: HOLD,
+            blocks: Duration::ZERO,
+            patience,
+        });
         let (mut now, mut has_failed) = (began, false);
         while self.steps <= STEPS_MAX {
             self.steps += 1;
@@ -209,7 +216,7 @@ impl World {
         let (result, arrives) = self.deliver(server, sent + LATENCY);
         let is_lost = |at| self.view(agent, at, |view| router.is_lost(view, address(server)));
         let timeout = sent + CALL_TIMEOUT;
-        let looks = (0..).map(|look| sent + router.least_wait() + LOOK_INTERVAL * look);
+        let looks = (0..).map(|look| sent + LOOK_INTERVAL * look);
         if let Some(lost) = looks.take_while(|at| *at < arrives.min(timeout)).find(|at| is_lost(*at)) {
             self.outcome.abandoned += 1;
             return (Err(Error::abandoned()), lost);

@@ -63,6 +63,8 @@ pub enum Outcome {
     RolledBack(RolledBack),
     /// It could not be applied and changed nothing.
     Failed(Error),
+    /// Its identity has ruled it out, so the command did not run.
+    Skipped(crate::receipt::Skip),
 }
 
 /// A side effect of a command that the caller must carry out.

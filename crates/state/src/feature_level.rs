@@ -54,8 +54,10 @@ impl Level {
     pub const CHECKS: Level = Level(10);
     /// Adds the members and invitations of a managed cluster, and expelled hosts. A restore keeps the current ones.
     pub const MEMBERS: Level = Level(11);
+    /// Adds the identities of writes, and their receipts.
+    pub const RECEIPTS: Level = Level(12);
     /// The highest level that this version supports. It is the middle number of the version.
-    pub const LATEST: Level = Level::MEMBERS;
+    pub const LATEST: Level = Level::RECEIPTS;
 
     /// The command that raises a cluster to this level.
     #[must_use]

@@ -43,6 +43,7 @@ mod octets;
 pub mod peering;
 pub mod prepared_query;
 mod query;
+pub mod receipt;
 mod rules;
 #[cfg(test)]
 mod scenario;
@@ -98,6 +99,7 @@ pub struct State {
     pub(crate) virtual_ip: virtual_ip::Table,
     pub(crate) peering: peering::Table,
     pub(crate) federation_state: federation_state::Table,
+    pub(crate) receipts: receipt::Table,
     /// Empty, except in the state that holds a peer's catalog (`peering::imports`).
     pub(crate) peer: Folded,
     /// The limits that `prepare` enforces.
@@ -167,6 +169,7 @@ impl State {
         let archive = self.applied;
         self.advance(index);
         self.level = level;
+        self.receipts = if level >= Level::RECEIPTS { receipt::Table::after(index) } else { receipt::Table::default() };
         if self.follows(Rule::HistoryKnowsRestores) {
             self.history.note_restore(kv::history::Gap { archive, restore: index });
         }

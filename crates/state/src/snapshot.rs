@@ -16,7 +16,7 @@ use crate::federation_state::{self, FederationState, FederationStateRequest};
 use crate::peering::{self, imports};
 use crate::{
     Index, Level, State, acl, autopilot, ca, catalog, config_entry, coordinate, feature_gate, intention, kv, member,
-    migration, prepared_query, session, system_metadata, tombstone, virtual_ip,
+    migration, prepared_query, receipt, session, system_metadata, tombstone, virtual_ip,
 };
 
 /// One record of a snapshot.
@@ -84,6 +84,8 @@ pub enum Record {
     FeatureLevel(Level),
     /// Only in Curule's own snapshots.
     Migration(migration::MigrationRecord),
+    /// Only in Curule's own snapshots.
+    Receipt(receipt::ReceiptRecord),
     /// Type 16: one row of the index table.
     Index { name: String, value: Index },
     /// Anything else that Consul is known to write.
@@ -143,7 +145,8 @@ impl State {
         let restored = (!self.restored.is_zero()).then_some(Record::Restored(self.restored));
         let level = (self.level >= Level::RECORDED).then_some(Record::FeatureLevel(self.level));
         let migration = migration::records(self).map(Record::Migration);
-        self.lock_delays().cloned().map(Record::LockDelay).chain(restored).chain(level).chain(migration)
+        let receipts = self.receipts.records().map(Record::Receipt);
+        self.lock_delays().cloned().map(Record::LockDelay).chain(restored).chain(level).chain(migration).chain(receipts)
     }
 
     /// All records that Consul supports, in the order in which it writes them.
@@ -252,6 +255,7 @@ impl Restore {
             Record::Restored(index) => state.restored = index,
             Record::FeatureLevel(level) => state.raise_level(level),
             Record::Migration(record) => migration::restore(state, record),
+            Record::Receipt(record) => state.receipts.restore(record),
             Record::Index { name, value } => state.indexes.restore(&name, value),
             Record::Foreign(foreign) => state.foreign.push_back(foreign),
         }

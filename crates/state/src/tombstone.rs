@@ -93,6 +93,7 @@ pub(crate) fn apply(state: &mut State, _apply: &mut Apply, request: &TombstoneRe
         state.tombstone.by_key.insert(key, *index);
     }
     state.session.lock_delays.reap(request.reap_index);
+    state.receipts.forget_until(request.reap_index);
     Outcome::Done
 }
 

@@ -83,7 +83,7 @@ impl Agent {
                 let payload = String::from_utf8_lossy(&told.payload);
                 tracing::info!(target: "agent", %payload, "New leader elected");
                 if let Some(servers) = self.cluster().servers() {
-                    servers.note_election(&payload);
+                    servers.doubt_leader();
                 }
                 return;
             }

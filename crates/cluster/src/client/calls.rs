@@ -59,7 +59,7 @@ async fn send(route: &Route, call: &Call) -> Replied {
     let Context { query, may, .. } = Context::of(&call.parts[0].question);
 
     if let Method::Follow(address, _) = call.method {
-        return shared(&Remote { client: route.client.clone(), address, may: Arc::clone(may) }, call, &options).await;
+        return shared(&Remote::new(route.client.clone(), address, Arc::clone(may)), call, &options).await;
     }
 
     let attempt = |attempt: Attempt<'_>| {
@@ -72,7 +72,8 @@ async fn send(route: &Route, call: &Call) -> Replied {
             }
         }
     };
-    route.call_admitted(Request { spec: query.spec(), may, mode: call.mode, blocks: options.blocks() }, attempt).await
+    let request = Request { mode: call.mode, blocks: options.blocks(), ..Request::new(query.spec(), may) };
+    route.call_admitted(request, attempt).await
 }
 
 async fn plain(remote: &Remote, question: &Question, options: &ReadOptions) -> Replied {

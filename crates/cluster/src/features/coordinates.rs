@@ -83,7 +83,7 @@ impl Coordinates {
 
 /// Queues a coordinate for the leader's next batch.
 impl Endpoint for Coordinate {
-    const SPEC: MethodSpec = MethodSpec::write("Coordinate.Update", Level::FIRST);
+    const SPEC: MethodSpec = MethodSpec::write("Coordinate.Update", Level::FIRST).repeatable();
     type Part = Arc<Coordinates>;
     type Answer = Empty;
 

@@ -89,6 +89,6 @@ async fn compare_at(server: &LocalServer, checkpoint: u64) -> Round {
 
 async fn digest_of(server: &LocalServer, peer: &Peer, checkpoint: u64) -> Result<Option<Digest>, Error> {
     let address = server.address_of(peer).parse().map_err(|_| Error::Unreachable(peer.address.clone()))?;
-    let remote = Remote { client: server.client().clone(), address, may: anonymous() };
+    let remote = Remote::new(server.client().clone(), address, anonymous());
     remote.ask(&StateDigest::SPEC, &StateDigest { checkpoint, server: peer.id.clone() }).await
 }

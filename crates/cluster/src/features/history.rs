@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use acl::Authorizer;
 use state::kv::history::{HistoryRequest, RolledBack, Verb};
-use state::{Command, Level, Outcome};
+use state::receipt::Recalled;
+use state::{Command, Level, Outcome, State};
 
 use crate::route::endpoint::Endpoint;
 use crate::rpc::audit::Object;
@@ -12,7 +13,7 @@ use crate::{Error, LocalServer, MethodSpec};
 
 impl Endpoint for HistoryRequest {
     const SPEC: MethodSpec =
-        MethodSpec::write("KVS.HistoryApply", Level::HISTORY).only_in_curule("the history of keys").naming_key();
+        MethodSpec::once("KVS.HistoryApply", Level::HISTORY).only_in_curule("the history of keys").naming_key();
     type Part = LocalServer;
     /// Only a rollback names keys.
     type Answer = RolledBack;
@@ -28,6 +29,10 @@ impl Endpoint for HistoryRequest {
         })
     }
 
+    fn recall(&self, _state: &State, first: Recalled) -> Result<RolledBack, Error> {
+        Ok(rolled_back(first.outcome))
+    }
+
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<RolledBack, Error> {
         if self.is_dry_run {
             let state = server.state();
@@ -39,9 +44,13 @@ impl Endpoint for HistoryRequest {
             Command::KeyHistory(self).authorize(&server.state(), &**may)?;
             return Ok(RolledBack::default());
         }
-        Ok(match server.write(Command::KeyHistory(self), &**may).await? {
-            Outcome::RolledBack(keys) => keys,
-            _ => RolledBack { applied: true, ..RolledBack::default() },
-        })
+        server.commit(Command::KeyHistory(self), &(), &**may).await.map(rolled_back)
+    }
+}
+
+fn rolled_back(outcome: Outcome) -> RolledBack {
+    match outcome {
+        Outcome::RolledBack(keys) => keys,
+        _ => RolledBack { applied: true, ..RolledBack::default() },
     }
 }

@@ -13,7 +13,7 @@ use crate::tokens::endpoint::fresh_id;
 use crate::{Error, LocalServer, MethodSpec};
 
 impl Endpoint for IntentionApply {
-    const SPEC: MethodSpec = MethodSpec::write("Intention.Apply", Level::MESH)
+    const SPEC: MethodSpec = MethodSpec::once("Intention.Apply", Level::MESH)
         .with_later_fields(&[
             ([1, 9, 0], &["Op=upsert", "Intention.Permissions"]),
             ([1, 13, 0], &["Intention.SourcePeer"]),
@@ -44,7 +44,7 @@ impl Endpoint for IntentionApply {
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<String, Error> {
         let (request, id) = self.admit(&server.state(), &**may, fresh_id(), wall_clock())?;
-        server.write(Command::Intention(request), &**may).await?;
+        server.commit(Command::Intention(request), &id, &**may).await?;
         Ok(id)
     }
 }

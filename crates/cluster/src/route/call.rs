@@ -19,9 +19,11 @@ use tokio::time::Instant;
 
 use super::handle::{Caller, Role};
 use super::path::Path;
+use super::receipt::leader::CURRENT;
 use super::router::{Patience, Plan, Router, Step, Target};
 use super::sending::Sending;
 use crate::rpc::Remote;
+use crate::rpc::receipt::Identity;
 use crate::{Error, LocalServer, MethodSpec, Route};
 
 /// Counts this agent's requests to servers, including the server in this process.
@@ -35,11 +37,22 @@ pub(crate) struct Request<'a> {
     pub mode: ReadMode,
     /// How long it may block.
     pub blocks: Duration,
+    /// Set if another agent has named this write.
+    pub identity: Option<&'a Arc<Identity>>,
+    /// Whether this agent names it.
+    pub is_origin: bool,
 }
 
 impl<'a> Request<'a> {
     pub(crate) fn new(spec: &'static MethodSpec, may: &'a Arc<dyn Authorizer>) -> Self {
-        Request { spec, may, mode: ReadMode::Default, blocks: Duration::ZERO }
+        Request {
+            spec,
+            may,
+            mode: ReadMode::Default,
+            blocks: Duration::ZERO,
+            identity: None,
+            is_origin: spec.has_receipt,
+        }
     }
 }
 
@@ -100,29 +113,76 @@ impl Route {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let (path, may) = self.path(request)?;
-        let (mut router, began) = (Router::new(self.plan(request)), Instant::now());
+        let mut named = match request.is_origin.then(|| self.name_write(request.spec)).flatten() {
+            Some(naming) => naming.await?,
+            None => None,
+        };
+
+        loop {
+            let identity = named.as_ref().map(|write| &write.identity).or(request.identity);
+            let error = match self.try_servers(&request, identity, &mut attempt).await {
+                Ok(answer) => {
+                    self.note_end(request, None);
+                    return Ok(answer);
+                }
+                Err(error) => error,
+            };
+
+            let next = match named {
+                Some(write) => self.repeat_write(write, error).await,
+                None => Err(error),
+            };
+            named = next.inspect_err(|error| self.note_end(request, Some(error)))?;
+        }
+    }
+
+    /// Follows one router. That stops once a write may have been executed.
+    async fn try_servers<'a, T, F>(
+        &'a self,
+        request: &Request<'_>,
+        identity: Option<&Arc<Identity>>,
+        attempt: &mut impl FnMut(Attempt<'a>) -> F,
+    ) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let (path, may) = self.path(*request, identity.map(|identity| &*identity.datacenter))?;
+        let mut router = Router::new(self.plan(*request, identity.is_some()));
+        let began = Instant::now();
         if let Path::Client(servers) = &path
             && router.prefers_leader()
         {
             servers.count_leader_call();
         }
+
         loop {
             let (target, result) = match (path.view(|view| router.next(view, began.elapsed(), rand::random)), &path) {
-                (Step::Try(Target::Here), Path::Server(server)) => match server.decide(&may).await {
-                    Ok(may) => (Target::Here, attempt(Attempt::Here(server, may)).await),
-                    Err(error) => (Target::Here, Err(error)),
-                },
+                (Step::Try(Target::Here), Path::Server(server)) => {
+                    let admitted = match identity {
+                        Some(identity) => server.look_up(identity, request.spec, &may).await,
+                        None => server.decide(&may).await.map(|may| (None, may)),
+                    };
+                    let result = match admitted {
+                        Ok((lookup, may)) => CURRENT.scope(lookup, attempt(Attempt::Here(server, may))).await,
+                        Err(error) => Err(error),
+                    };
+                    (Target::Here, result)
+                }
                 (Step::Try(Target::Here), _) => unreachable!("only the view of a server has a local target"),
                 (Step::Try(Target::There(address)), _) => {
                     let (mut client, vetting) = path.client(self, address);
                     let kind = if self.is_urgent { WriteKind::Resent } else { WriteKind::Single };
                     let sent = (!request.spec.is_repeatable).then(|| client.pool.track_sending(kind));
-                    let remote = Remote { client, address, may: Arc::clone(&may) };
+                    let remote = Remote { client, address, may: Arc::clone(&may), identity: identity.cloned() };
+
                     // Boxed, so that a parked query holds the attempt once, and only if it is remote.
                     let attempt = Box::pin(attempt(Attempt::There(Box::new(remote))));
-                    let sending = Sending { route: self, path: &path, router: &router, address };
-                    (Target::There(address), Box::pin(sending.run(vetting, sent, attempt)).await)
+                    let sending = Sending { route: self, path: &path, router: &router, address, sent };
+                    let Some(result) = Box::pin(sending.run(vetting, attempt)).await else {
+                        router.moved();
+                        continue;
+                    };
+                    (Target::There(address), result)
                 }
                 (Step::Wait(pause), _) => {
                     Box::pin(path.wait(pause)).await;
@@ -133,37 +193,34 @@ impl Route {
                     if is_leaderless && Box::pin(path.may_hold_longer(&self.client, &mut router, began)).await {
                         continue;
                     }
-                    if matches!(path, Path::Client(_)) {
-                        counter!("consul.client.rpc.failed").increment(1);
-                    }
-                    self.note_end(request, Some(&error));
                     return Err(error);
                 }
             };
             match result {
-                Ok(answer) => {
-                    self.note_end(request, None);
-                    return Ok(answer);
-                }
+                Ok(answer) => return Ok(answer),
                 Err(error) => router.failed(target, error, began.elapsed()),
             }
         }
     }
 
     fn note_end(&self, request: Request<'_>, error: Option<&Error>) {
-        if let Role::Client { listener: Some(listener), .. } = &self.role {
+        let Role::Client { listener, .. } = &self.role else { return };
+        if error.is_some() {
+            counter!("consul.client.rpc.failed").increment(1);
+        }
+        if let Some(listener) = listener {
             listener(request, error);
         }
     }
 
-    fn plan(&self, Request { spec, mode, blocks, .. }: Request<'_>) -> Plan {
+    fn plan(&self, Request { spec, mode, blocks, .. }: Request<'_>, has_identity: bool) -> Plan {
         let patience = match self.caller {
             _ if self.is_prompt => Patience::None,
             Caller::Peer => Patience::Forwarded,
             Caller::Agent | Caller::Task => Patience::Full,
         };
         let (needs_leader, is_repeatable) = (spec.needs_leader(mode), spec.is_repeatable);
-        Plan { needs_leader, is_repeatable, hold: self.client.hold, blocks, patience }
+        Plan { needs_leader, is_repeatable, has_identity, hold: self.client.hold, blocks, patience }
     }
 
     /// The server in this process, if it relays this method to Consul now.

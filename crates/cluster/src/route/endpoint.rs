@@ -7,6 +7,8 @@ use std::sync::Arc;
 use acl::Authorizer;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use state::State;
+use state::receipt::Recalled;
 
 use crate::rpc::audit::Object;
 use crate::{Error, LocalServer, MethodSpec};
@@ -32,6 +34,11 @@ pub trait Endpoint: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
     /// Like [`Endpoint::object`], for an object that only the answer names.
     fn made(_answer: &Self::Answer) -> Option<Object> {
         None
+    }
+
+    /// The answer to a repeat. By default, that is the note which the first attempt has given to `LocalServer::commit`.
+    fn recall(&self, _state: &State, first: Recalled) -> Result<Self::Answer, Error> {
+        super::calling::decode(&first.note)
     }
 
     /// Executes the request on this server.

@@ -106,6 +106,17 @@ impl LocalServer {
         }
     }
 
+    /// Like `owner_of`. A write with an identity goes to the datacenter that it is `named_for`, which has its receipt.
+    pub(super) fn executor_of(&self, spec: &MethodSpec, named_for: Option<&str>) -> Result<Option<&str>, Error> {
+        match (self.owner_of(spec), named_for) {
+            (owner, None) => Ok(owner),
+            _ if named_for == self.remote_primary() => Ok(self.remote_primary()),
+            (Some(owner), _) => Err(Error::OwnedBy(owner.to_owned())),
+            (None, Some(datacenter)) if datacenter == self.config().datacenter => Ok(None),
+            (None, Some(_)) => Err(Error::OutdatedIdentity),
+        }
+    }
+
     /// Refuses to write a kind of config entry that is not copied from the primary datacenter. The write would go
     /// there like all others, and replace an entry that the caller cannot see here.
     pub(crate) fn require_replicated(&self, kind: &str) -> Result<(), Error> {

@@ -17,6 +17,7 @@ use state::session::Session;
 use state::{Command, Outcome, ReadSet, State, Topic};
 
 use super::call::{Attempt, Request};
+use super::receipt::origin::Writes;
 use crate::rpc::audit::{self, Audit, Object, Protocol};
 use crate::rpc::versions::{ServerVersions, Version};
 use crate::rpc::{self, RpcClient, Stamp};
@@ -29,11 +30,12 @@ pub struct Route {
     pub(crate) client: RpcClient,
     pub(crate) role: Role,
     pub(crate) caller: Caller,
+    pub(crate) writes: Arc<Writes>,
     /// See [`crate::route::router::Patience::None`].
     pub(crate) is_prompt: bool,
     /// See [`Route::quiet`].
     pub(crate) is_quiet: bool,
-    /// Calls leave a silent server after a second.
+    /// See [`crate::Cluster::urgent`].
     pub(crate) is_urgent: bool,
     /// Even a prompt call leaves a lost server only for one that answers.
     pub(crate) is_token_lookup: bool,
@@ -70,6 +72,7 @@ impl LocalServer {
             client: self.parts.client.clone(),
             role: Role::Server(self.clone()),
             caller,
+            writes: Arc::clone(&self.parts.own_writes),
             is_prompt: false,
             is_quiet: false,
             is_urgent: false,
@@ -86,6 +89,7 @@ impl Route {
             client,
             role,
             caller: Caller::Agent,
+            writes: Arc::default(),
             is_prompt: false,
             is_quiet: false,
             is_urgent: false,
@@ -110,7 +114,8 @@ impl Route {
             Role::OtherDatacenter(server) if server.config().datacenter == datacenter => Role::Server(server.clone()),
             Role::Server(server) | Role::OtherDatacenter(server) => Role::OtherDatacenter(server.clone()),
         };
-        Route { client: RpcClient { datacenter: datacenter.into(), ..self.client.clone() }, role, ..*self }
+        let client = RpcClient { datacenter: datacenter.into(), ..self.client.clone() };
+        Route { client, role, writes: Arc::clone(&self.writes), ..*self }
     }
 
     /// A route for another datacenter, and an authorizer that forwards the token. The servers there check it.
@@ -129,7 +134,6 @@ impl Route {
     }
 
     /// A route for long blocking queries to another datacenter. Its servers are probed only if an answer is overdue.
-    /// Soon after that, the query moves to another server.
     pub(crate) fn quiet(self) -> Self {
         Route { is_quiet: true, ..self }
     }
@@ -246,10 +250,7 @@ impl Route {
             audit::report(|| Object::of_command(command));
             let attempt = |attempt| async move {
                 match attempt {
-                    Attempt::Here(server, may) => {
-                        server.check_stamp(stamp)?;
-                        server.write(command.clone(), &*may).await
-                    }
+                    Attempt::Here(server, may) => server.execute(command.clone(), stamp, &*may).await,
                     Attempt::There(remote) => remote.write(spec, command, stamp).await,
                 }
             };

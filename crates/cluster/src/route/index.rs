@@ -29,6 +29,27 @@ impl Endpoint for LeaderIndex {
     }
 }
 
+/// Asks any server for an index that new writes can name. `None` if it keeps no receipts.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct ReceiptIndex {}
+
+impl Endpoint for ReceiptIndex {
+    /// The write that follows is counted and audited.
+    const SPEC: MethodSpec = MethodSpec::read("Curule.ReceiptIndex", Level::RECEIPTS)
+        .only_in_curule("the identity of a write")
+        .on_any_server()
+        .without_token()
+        .never_relayed()
+        .never_audited()
+        .exempt();
+    type Part = LocalServer;
+    type Answer = Option<Index>;
+
+    async fn run(self, server: &LocalServer, _may: &Arc<dyn Authorizer>) -> Result<Option<Index>, Error> {
+        if server.has_caught_up() || server.relays() { Ok(server.receipt_index()) } else { Err(Error::NoLeader) }
+    }
+}
+
 /// Asks any server when the changes with these indexes were applied. Curule extension.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]

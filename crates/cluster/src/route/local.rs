@@ -2,6 +2,7 @@
 //!
 //! Not here: the route to it (`call.rs`). These functions execute a request that has arrived.
 
+use std::convert::Infallible;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,20 +12,24 @@ use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, TryFutureExt as _};
 use server::{CacheableResult, QueryResult, ReadOptions, Registration, Server, Side};
 use state::Topic;
+use state::receipt::{Skip, WriteId};
 use state::{Command, Outcome, ReadSet, State};
-use tokio_util::task::TaskTracker;
+use tokio::time::Instant;
 use tokio_util::task::task_tracker::TaskTrackerToken;
+use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use super::endpoint::Endpoint;
 use super::federation::{Federation, FederationSettings, Resolver};
+use super::receipt::leader::{is_named, recalled};
+use super::receipt::origin::Writes;
 use super::relay;
 use super::router::{Leader, View};
-use super::servers::{Expected, Hearsay, Pings, Vetter};
+use super::servers::{Expected, Prober, Scope};
 use crate::rpc::audit::{self, Object};
 use crate::rpc::fence::{Fence, Stamp};
 use crate::rpc::limits::{RequestLimiter, RequestLimits};
 use crate::rpc::{self, AnyRpcQuery, RpcClient, RpcQuery};
-use crate::{Error, MethodSpec};
+use crate::{Error, MethodSpec, Servers};
 
 /// The server in this process. Clones are handles to the same one.
 #[derive(Clone)]
@@ -39,9 +44,11 @@ pub(super) struct Parts {
     server: Server,
     /// For calls to the other servers of this datacenter.
     pub client: RpcClient,
-    pub vetter: Vetter,
-    pub pings: Pings,
-    pub hearsay: Hearsay,
+    pub peers: Servers,
+    _probers: [AbortOnDropHandle<Infallible>; 2],
+    /// The last result of [`LocalServer::is_cut_off_leader`]'s probes. The lock is held while they run.
+    pub reached_majority: tokio::sync::Mutex<Option<(Instant, bool)>>,
+    pub own_writes: Arc<Writes>,
     fence: parking_lot::Mutex<Fence>,
     /// The calls of other agents that they could not repeat. It is closed when the server stops.
     writes: TaskTracker,
@@ -71,17 +78,25 @@ impl LocalServer {
         resolver: Box<dyn Resolver>,
         guard: WriteGuard,
     ) -> Self {
+        let peers = Servers::new(Scope::Peers);
+        let relay = relay::Targets::new(server.config());
+        let probe = |servers: &Servers, own_address| {
+            let prober = Prober { servers: servers.clone(), client: client.clone(), own_address };
+            AbortOnDropHandle::new(tokio::spawn(prober.run()))
+        };
+
         let parts = Parts {
-            vetter: Vetter::default(),
-            pings: Pings::default(),
-            hearsay: Hearsay::default(),
+            _probers: [probe(&peers, Some(server.config().address.clone())), probe(&relay.consul, None)],
+            peers,
+            reached_majority: tokio::sync::Mutex::default(),
+            own_writes: Arc::default(),
             fence: parking_lot::Mutex::default(),
             writes: TaskTracker::new(),
             has_left: AtomicBool::new(false),
             times_all_calls: AtomicBool::new(false),
             request_limiter: RequestLimiter::default(),
             federation: Federation::new(federation, client.clone()),
-            relay: relay::Targets::new(server.config()),
+            relay,
             resolver,
             guard,
             server,
@@ -144,7 +159,7 @@ impl LocalServer {
             Some(_) if self.relays() => self.relay_leader(),
             Some(Some(leader)) if leader.id == self.node_id() => Leader::This,
             Some(Some(leader)) => self.address_of(&leader).parse().map_or(Leader::Unknown, Leader::Other),
-            Some(None) => self.parts.hearsay.leader().map_or(Leader::Unknown, Leader::Other),
+            Some(None) => self.parts.peers.addresses(|peer| peer.leads).pop().map_or(Leader::Unknown, Leader::Other),
         };
         let has_left = self.parts.has_left.load(Ordering::Relaxed);
         View::Server { leads, leader, has_left }
@@ -161,11 +176,28 @@ impl LocalServer {
         command: Command,
         may: &'a dyn Authorizer,
     ) -> BoxFuture<'a, Result<Outcome, Error>> {
+        self.propose(command, None, may)
+    }
+
+    pub(super) fn propose<'a>(
+        &'a self,
+        command: Command,
+        id: Option<WriteId>,
+        may: &'a dyn Authorizer,
+    ) -> BoxFuture<'a, Result<Outcome, Error>> {
         audit::report(|| Object::of_command(&command));
         let timer = self.time_call(rpc::spec_of(&command), None);
         let permitted = (self.parts.guard)(self, &command);
-        let proposed = permitted.map(|()| self.parts.server.write(command, may));
-        Box::pin(async move { Ok(proposed?.await.inspect(|_| timer.succeeded())?) })
+        let proposed = permitted.map(|()| self.parts.server.write_once(command, id, may));
+
+        Box::pin(async move {
+            match proposed?.await.inspect(|_| timer.succeeded())? {
+                Outcome::Skipped(Skip::Outdated) => Err(Error::OutdatedIdentity),
+                // Another copy came first. If the origin still waits, its repeat finds the receipt.
+                Outcome::Skipped(Skip::Applied) => Err(Error::abandoned()),
+                outcome => Ok(outcome),
+            }
+        })
     }
 
     /// See [`Server::read`].
@@ -198,6 +230,10 @@ impl LocalServer {
         may: &Arc<dyn Authorizer>,
     ) -> Result<E::Answer, Error> {
         audit::report(|| request.object());
+        if let Some(first) = recalled() {
+            return request.recall(&self.state(), first).inspect(|answer| audit::report(|| E::made(answer)));
+        }
+
         let Some(primary) = self.remote_primary().filter(|_| request.belongs_to_primary(self, &**may)) else {
             let timer = self.time_call(Some(&E::SPEC), None);
             let answer = request.run(part, may).await?;
@@ -205,6 +241,9 @@ impl LocalServer {
             audit::report(|| E::made(&answer));
             return Ok(answer);
         };
+        if is_named() {
+            return Err(Error::OwnedBy(primary.to_owned()));
+        }
         self.in_datacenter(primary).ask(&E::SPEC, &request, &self.forwarded(may.secret())).await
     }
 

@@ -3,7 +3,7 @@
 //! `call.rs` is the loop, and `router.rs` decides where each attempt goes. `local.rs` executes what arrives at this server.
 //!
 //! Invariants: rate limits and tokens are handled here, for HTTP, DNS, RPC and gRPC alike. A write that may have been
-//! executed is never sent again.
+//! executed is sent again only with its identity (`receipt`).
 
 mod arrival;
 pub(crate) mod call;
@@ -18,8 +18,9 @@ pub mod index;
 pub(crate) mod local;
 mod path;
 pub(crate) mod read;
+pub mod receipt;
 mod relay;
 pub mod router;
 mod sending;
-pub(crate) mod servers;
+pub mod servers;
 pub(crate) mod timer;

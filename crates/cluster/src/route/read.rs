@@ -107,7 +107,7 @@ impl Route {
             }
         };
         Box::pin(async move {
-            let request = Request { spec: read.query.spec(), may: read.may, mode, blocks: remaining().blocks() };
+            let request = Request { mode, blocks: remaining().blocks(), ..Request::new(read.query.spec(), read.may) };
             let result = self.call_admitted(request, attempt).await?;
             if self.is_too_stale(&result, &remaining()) {
                 return self.read_with_retries(read, ReadMode::Default, began).await;

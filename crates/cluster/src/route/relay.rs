@@ -17,7 +17,7 @@ use crate::{Error, LocalServer, Servers};
 
 pub(super) struct Targets {
     /// Consul's live servers.
-    consul: Servers,
+    pub consul: Servers,
     /// Only this server. Its agent's requests are relayed like those of other agents.
     itself: Servers,
     /// The Consul server that has recently said that it leads.

@@ -3,7 +3,8 @@
 //! This module is pure: the known servers, the time and randomness are arguments. `sim` runs it with faults.
 //!
 //! Invariants:
-//! - A call that may have been executed is sent again only if its method is repeatable.
+//! - A call that may have been executed is sent again only if its method is repeatable. For a write with an
+//!   identity, its origin starts a new router (`receipt`).
 //! - A call tries each server at most once between two pauses, and never pauses past its deadline.
 //! - A call waits for an election, but not for servers that cannot be reached.
 //!
@@ -22,22 +23,18 @@ const BACKOFF: Backoff = Backoff::millis(20, 500);
 /// A server that closed its connection may need this fraction of `rpc_hold_timeout` to restart. Compat: the longest
 /// first pause of Consul.
 const RESTART_PART: u32 = 16;
-/// A write is not abandoned sooner, unless its server is a silent former leader. This covers the timeout for
-/// connecting, so a write that was never sent moves to another server instead of failing. And a leader that hands over
-/// has time to answer.
-const WRITE_WAIT_MIN: Duration = Duration::from_secs(11);
-/// The holder of a lock watches its key. If it is cut off, that query must fail before the lock delay of 15 s has passed.
-/// A frozen server ends no session, so the query may stay there.
-const WATCH_GRACE: Duration = Duration::from_secs(7);
+/// A call does not keep moving between overloaded servers.
+const MOVES_MAX: u32 = 8;
 /// If a call has reached no server for this long, its packets are probably dropped. The kernel has repeated its request for
-/// a connection after 7 s. Compat: with the probe of the ports, the call fails within 10 s.
-const DIAL_PATIENCE: Duration = Duration::from_secs(8);
+/// a connection after 7 s. Compat: the call fails within 10 s.
+const DIAL_PATIENCE: Duration = Duration::from_secs(9);
 
 /// What the router knows about a call.
 #[derive(Debug, Clone, Copy)]
 pub struct Plan {
     pub needs_leader: bool,
     pub is_repeatable: bool,
+    pub has_identity: bool,
     /// `rpc_hold_timeout`: how long the call waits for a leader.
     pub hold: Duration,
     /// How long a query may block. An election during that time does not fail it.
@@ -105,16 +102,33 @@ impl KnownServer {
     }
 
     pub(crate) fn is_healthy(&self) -> bool {
-        self.is_alive && self.contact != Contact::Silent
+        self.is_alive && !self.contact.is_suspect()
     }
 }
 
-/// The result of the last probe of a server.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// What the probes say about a server, from the best to the worst.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Contact {
-    Unknown,
     Responds,
+    #[default]
+    Unknown,
+    /// It answers, but names no leader or cannot reach it.
+    Leaderless,
+    /// It may be frozen.
     Silent,
+    /// Its port takes no connection.
+    Unreachable,
+}
+
+impl Contact {
+    pub(crate) fn is_suspect(self) -> bool {
+        self > Contact::Unknown
+    }
+
+    /// A probe that succeeds does not draw calls to its server.
+    pub(crate) fn rank(self) -> Contact {
+        self.max(Contact::Unknown)
+    }
 }
 
 /// The server of one attempt.
@@ -142,6 +156,7 @@ pub struct Router {
     tried: Vec<Target>,
     last_error: Option<Error>,
     pauses: u32,
+    moves: u32,
     /// Until then, a server that closed its connection may still be restarting.
     restart_until: Duration,
     is_late: bool,
@@ -162,6 +177,7 @@ impl Router {
             tried: Vec::new(),
             last_error: None,
             pauses: 0,
+            moves: 0,
             restart_until: Duration::ZERO,
             is_late: false,
             is_extended: false,
@@ -198,7 +214,7 @@ impl Router {
         self.is_late
     }
 
-    /// How long this attempt waits for a new connection before the server's port must show that it answers.
+    /// How long this attempt waits for a new connection to a port that drops packets.
     pub(crate) fn dial_patience(&self) -> Duration {
         (self.reached_at + DIAL_PATIENCE).saturating_sub(self.tried_at)
     }
@@ -252,38 +268,28 @@ impl Router {
         self.last_error = Some(error);
     }
 
-    /// Whether the running attempt at this server should be abandoned, once [`Router::least_wait`] has passed.
-    ///
-    /// A frozen process or a machine without power does not close its connections.
+    pub(crate) fn may_move(&self) -> bool {
+        self.moves < MOVES_MAX
+    }
+
+    /// Records an attempt that was left for a better server. That one may have failed earlier.
+    pub fn moved(&mut self) {
+        self.moves += 1;
+        self.tried.clear();
+        self.last_error = None;
+    }
+
+    /// Whether this server would get no new attempt. A frozen process or a machine without power does not close its
+    /// connections.
     #[must_use]
     pub fn is_lost(&self, view: View<'_>, address: SocketAddr) -> bool {
-        let servers = match view {
-            View::Server { leader, .. } => return leader != Leader::Unknown && leader != Leader::Other(address),
-            View::Expelled => return false,
-            View::Client(servers) | View::Datacenter(servers) => servers,
-        };
-        let is_better = |other: &KnownServer| other.is_healthy() && self.is_untried(other);
-        servers.iter().find(|server| server.address == address).is_none_or(|server| {
-            !self.is_usable(server, view) || server.contact == Contact::Silent && servers.iter().any(is_better)
-        })
-    }
-
-    /// How long an attempt stays at a lost server whose port is silent too. `None` if only the call's timeout applies.
-    pub(crate) fn grace(&self) -> Option<Duration> {
-        let grace = if self.tried.is_empty() { WATCH_GRACE } else { Duration::ZERO };
-        (!self.plan.blocks.is_zero()).then_some(grace)
-    }
-
-    /// Whether a healthy server other than this one has not been tried.
-    pub(crate) fn has_alternative(&self, view: View<'_>, address: SocketAddr) -> bool {
-        let (View::Client(servers) | View::Datacenter(servers)) = view else { return false };
-        servers.iter().any(|other| other.address != address && other.is_healthy() && self.is_untried(other))
-    }
-
-    /// How long an attempt waits for its response, even if its server is lost.
-    #[must_use]
-    pub fn least_wait(&self) -> Duration {
-        if self.plan.is_repeatable { Duration::ZERO } else { WRITE_WAIT_MIN }
+        match view {
+            View::Server { leader, .. } => leader != Leader::Unknown && leader != Leader::Other(address),
+            View::Expelled => false,
+            View::Client(servers) | View::Datacenter(servers) => {
+                !servers.iter().any(|server| server.address == address && self.is_usable(server, view))
+            }
+        }
     }
 
     /// How long a healthy server may hold the query, with the jitter that it adds.
@@ -312,8 +318,7 @@ impl Router {
             View::Client(servers) | View::Datacenter(servers) => {
                 let usable = servers.iter().filter(|server| self.is_usable(server, view) && self.is_untried(server));
                 let is_detour = |server: &KnownServer| self.prefers_leader() && !server.leads;
-                let rank =
-                    |server: &&KnownServer| (server.contact == Contact::Silent, !server.is_alive, is_detour(server));
+                let rank = |server: &&KnownServer| (server.contact.rank(), !server.is_alive, is_detour(server));
                 Target::There(usable.min_by_key(rank)?.address)
             }
         };
@@ -327,9 +332,10 @@ impl Router {
     /// Connecting to a dead server of another datacenter takes seconds, so it is skipped until it answers a probe.
     fn is_usable(&self, server: &KnownServer, view: View<'_>) -> bool {
         match server.contact {
-            Contact::Responds => true,
-            Contact::Silent if matches!(view, View::Datacenter(_)) && self.plan.patience == Patience::None => false,
-            Contact::Silent | Contact::Unknown => server.is_alive,
+            Contact::Responds | Contact::Leaderless => true,
+            Contact::Unknown => server.is_alive,
+            _ if matches!(view, View::Datacenter(_)) && self.plan.patience == Patience::None => false,
+            Contact::Silent | Contact::Unreachable => server.is_alive,
         }
     }
 

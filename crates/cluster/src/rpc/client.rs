@@ -10,7 +10,7 @@ use acl::Authorizer;
 use bytes::Bytes;
 use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
-use net::rpc::Pool;
+use net::rpc::{CallError, Pool};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use server::{AnyAnswer, QueryResult, ReadMode, ReadOptions};
@@ -22,6 +22,7 @@ use wire::rpc::Empty;
 
 use super::envelope::{AnyRpcQuery, Options, pack_query};
 use super::limits::CallLimiter;
+use super::receipt::Identity;
 use super::versions::ServerVersions;
 use super::{Fields, RENEW, Stamp, commands, with_fields};
 use crate::{Error, MethodSpec};
@@ -69,7 +70,16 @@ impl RpcClient {
 
     /// Calls a method without arguments. `None` if the server does not answer in time.
     pub(crate) async fn probe(&self, server: SocketAddr, spec: &MethodSpec, timeout: Duration) -> Option<Bytes> {
-        self.pool.probe(server, spec.name, &msgpack::to_vec(&Empty {}).ok()?, timeout).await.ok()
+        self.try_probe(server, spec, timeout).await.ok()
+    }
+
+    pub(crate) async fn try_probe(
+        &self,
+        server: SocketAddr,
+        spec: &MethodSpec,
+        timeout: Duration,
+    ) -> Result<Bytes, CallError> {
+        self.pool.probe(server, spec.name, &msgpack::to_vec(&Empty {}).expect("it has no field"), timeout).await
     }
 
     /// `None` if the server does not answer in time. Empty if it knows no leader.
@@ -96,9 +106,14 @@ pub(crate) struct Remote {
     pub client: RpcClient,
     pub address: SocketAddr,
     pub may: Arc<dyn Authorizer>,
+    pub identity: Option<Arc<Identity>>,
 }
 
 impl Remote {
+    pub(crate) fn new(client: RpcClient, address: SocketAddr, may: Arc<dyn Authorizer>) -> Self {
+        Remote { client, address, may, identity: None }
+    }
+
     /// Calls a method with arguments that are encoded already.
     ///
     /// Boxed, so that callers which usually stay local do not keep room for it.
@@ -110,6 +125,9 @@ impl Remote {
     ) -> BoxFuture<'_, Result<Bytes, Error>> {
         if let Err(error) = self.client.versions.require_support(self.address, spec, &args) {
             return Box::pin(std::future::ready(Err(error)));
+        }
+        if self.identity.is_some() && self.client.versions.lacks_receipts(self.address) {
+            return Box::pin(std::future::ready(Err(Error::OutdatedIdentity)));
         }
         if self.needs_grpc(spec.name) {
             return Box::pin(self.send_as_grpc(spec.name, args, timeout));
@@ -123,7 +141,9 @@ impl Remote {
         spec: &MethodSpec,
         args: Result<Vec<u8>, msgpack::Error>,
     ) -> Result<Bytes, Error> {
-        let args = args.and_then(|args| commands::with_token(args, &self.client.datacenter, self.may.secret()));
+        let Remote { client, may, identity, .. } = self;
+        let args =
+            args.and_then(|args| commands::with_caller(args, &client.datacenter, may.secret(), identity.as_deref()));
         self.send(spec, args.map_err(Error::other)?, self.client.timeout()).await
     }
 

@@ -12,6 +12,7 @@ use wire::rpc::Empty;
 
 use super::config_entries::with_fields;
 use super::envelope::Fields;
+use super::receipt::Identity;
 use super::versions::Addition;
 use crate::{Arguments, MethodSpec, Owner};
 
@@ -30,36 +31,36 @@ pub(super) const LATER_IN_QUERY: &[Addition] = &[
 ];
 
 const REGISTER: MethodSpec =
-    MethodSpec::write("Catalog.Register", Level::FIRST).taking(Arguments::Registration).with_later_fields(&[
+    MethodSpec::once("Catalog.Register", Level::FIRST).taking(Arguments::Registration).with_later_fields(&[
         ([1, 10, 0], &["Service.SocketPath"]),
         ([1, 13, 0], &["Service.PeerName"]),
         ([1, 21, 0], &["Check.Definition.SessionName", "Checks.Definition.SessionName"]),
         ([1, 22, 0], &["Service.Ports"]),
     ]);
-const DEREGISTER: MethodSpec = MethodSpec::write("Catalog.Deregister", Level::FIRST);
-const KV_APPLY: MethodSpec = MethodSpec::write("KVS.Apply", Level::FIRST).naming_key().taking(Arguments::Value);
+const DEREGISTER: MethodSpec = MethodSpec::once("Catalog.Deregister", Level::FIRST);
+const KV_APPLY: MethodSpec = MethodSpec::once("KVS.Apply", Level::FIRST).naming_key().taking(Arguments::Value);
 /// Writes with a TTL have methods of their own. An older server would ignore the field, and keep the key forever.
-const KV_EXPIRING_APPLY: MethodSpec = MethodSpec::write("KVS.ExpiringApply", Level::HISTORY)
+const KV_EXPIRING_APPLY: MethodSpec = MethodSpec::once("KVS.ExpiringApply", Level::HISTORY)
     .only_in_curule("a key with a TTL")
     .naming_key()
     .taking(Arguments::Value);
-const TXN_EXPIRING_APPLY: MethodSpec = MethodSpec::write("Txn.ExpiringApply", Level::HISTORY)
+const TXN_EXPIRING_APPLY: MethodSpec = MethodSpec::once("Txn.ExpiringApply", Level::HISTORY)
     .taking(Arguments::Transaction)
     .with_later_fields(LATER_IN_TXN)
     .only_in_curule("a key with a TTL");
-const SESSION_APPLY: MethodSpec = MethodSpec::write("Session.Apply", Level::FIRST)
+const SESSION_APPLY: MethodSpec = MethodSpec::once("Session.Apply", Level::FIRST)
     .with_later_fields(&[([1, 7, 0], &["Session.NodeChecks", "Session.ServiceChecks"])]);
-const PREPARED_QUERY_APPLY: MethodSpec = MethodSpec::write("PreparedQuery.Apply", Level::FIRST)
+const PREPARED_QUERY_APPLY: MethodSpec = MethodSpec::once("PreparedQuery.Apply", Level::FIRST)
     .with_later_fields(LATER_IN_QUERY)
     .timed("consul.prepared-query.apply");
 const TXN_APPLY: MethodSpec =
-    MethodSpec::write("Txn.Apply", Level::FIRST).taking(Arguments::Transaction).with_later_fields(LATER_IN_TXN);
-const AUTOPILOT_SET: MethodSpec = MethodSpec::write("Operator.AutopilotSetConfiguration", Level::FIRST).exempt();
-const CONFIG_ENTRY_APPLY: MethodSpec = MethodSpec::write("ConfigEntry.Apply", Level::FIRST)
+    MethodSpec::once("Txn.Apply", Level::FIRST).taking(Arguments::Transaction).with_later_fields(LATER_IN_TXN);
+const AUTOPILOT_SET: MethodSpec = MethodSpec::once("Operator.AutopilotSetConfiguration", Level::FIRST).exempt();
+const CONFIG_ENTRY_APPLY: MethodSpec = MethodSpec::once("ConfigEntry.Apply", Level::FIRST)
     .taking(Arguments::ConfigEntry)
     .owned_by(Owner::Primary)
     .timed("consul.config_entry.apply");
-const CONFIG_ENTRY_DELETE: MethodSpec = MethodSpec::write("ConfigEntry.Delete", Level::FIRST)
+const CONFIG_ENTRY_DELETE: MethodSpec = MethodSpec::once("ConfigEntry.Delete", Level::FIRST)
     .taking(Arguments::ConfigEntryToDelete)
     .with_later_fields(&[([1, 11, 0], &["Op=delete-cas"])])
     .owned_by(Owner::Primary)
@@ -184,7 +185,7 @@ pub(crate) fn pack_outcome(command_id: &str, method: &MethodSpec, outcome: Outco
     let is_done = matches!(outcome, Outcome::Decided(true) | Outcome::Done);
     match (*method, outcome) {
         (_, Outcome::Txn(response)) => msgpack::to_vec(&response),
-        (SESSION_APPLY, Outcome::Created(id)) => msgpack::to_vec(&id),
+        (SESSION_APPLY | PREPARED_QUERY_APPLY, Outcome::Created(id)) => msgpack::to_vec(&id),
         (SESSION_APPLY, _) => msgpack::to_vec(""),
         // Compat: conditional operations return their result; a plain set returns `false`.
         (KV_APPLY | KV_EXPIRING_APPLY | AUTOPILOT_SET, outcome) => {
@@ -217,14 +218,22 @@ pub(crate) fn unpack_outcome(command: &Command, body: &Bytes) -> Result<Outcome,
     }
 }
 
-/// Adds the datacenter and the token to encoded arguments.
-pub(crate) fn with_token(args: Vec<u8>, datacenter: &str, token: Option<&Secret>) -> Result<Vec<u8>, msgpack::Error> {
+/// Adds the datacenter, the token and the identity of a write to encoded arguments.
+pub(crate) fn with_caller(
+    args: Vec<u8>,
+    datacenter: &str,
+    token: Option<&Secret>,
+    identity: Option<&Identity>,
+) -> Result<Vec<u8>, msgpack::Error> {
     #[derive(Serialize)]
     #[serde(rename_all = "PascalCase")]
     struct CallerFields<'a> {
         datacenter: &'a str,
         token: &'a str,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        write_identity: Option<Bytes>,
     }
-    let beside = Fields::all(&CallerFields { datacenter, token: token.map_or("", Secret::expose) })?;
-    with_fields(&args, beside)
+
+    let token = token.map_or("", Secret::expose);
+    with_fields(&args, Fields::all(&CallerFields { datacenter, token, write_identity: identity.map(Identity::pack) })?)
 }

@@ -224,7 +224,7 @@ mod tests {
         let entry = Box::new((*entries()[1]).clone());
         let request = ConfigEntryRequest { op: ConfigOp::Upsert, datacenter: String::new(), entry };
         let args = commands::pack(&Command::ConfigEntry(request.clone())).unwrap();
-        let args = commands::with_token(args, "dc2", Some(&Secret::new("secret"))).unwrap();
+        let args = commands::with_caller(args, "dc2", Some(&Secret::new("secret")), None).unwrap();
         let options: Options = fields_of(&args).unwrap().read().unwrap();
         assert_eq!((&*options.datacenter, options.token.expose()), ("dc2", "secret"));
         let again = unpack("ConfigEntry.Apply", &args);

@@ -210,6 +210,9 @@ pub(crate) struct Options {
     /// Only decoded. Boxed, because each parked query holds these options.
     #[serde(skip_serializing)]
     pub sync_stamp: Option<Box<Stamp>>,
+    /// Only decoded: see [`super::receipt::Identity`].
+    #[serde(skip_serializing)]
+    pub write_identity: Option<Box<bytes::Bytes>>,
 }
 
 /// The part of `structs.QuerySource` that matters for cross-datacenter requests.

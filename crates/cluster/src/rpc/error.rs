@@ -64,6 +64,10 @@ pub enum Error {
     TimedOut,
     /// Leadership was lost after the write was submitted. It may still be applied.
     LeadershipLost,
+    /// The servers cannot tell whether a write with this identity has been applied. This attempt was not executed.
+    OutdatedIdentity,
+    /// The write needs an identity for this other datacenter. It was not executed.
+    OwnedBy(String),
     /// Any other failure. The request may have been executed.
     Other(String),
 }
@@ -73,7 +77,7 @@ const FORWARDED: &str = "rpc error making call: ";
 const UNKNOWN_TOKEN: &str = "ACL not found";
 
 /// The errors whose text is fixed. Compat: agents and clients recognize them by it.
-const FIXED: [(Error, &str); 18] = [
+const FIXED: [(Error, &str); 19] = [
     (Error::NoLeader, "No cluster leader"),
     (Error::NoPath, "No path to datacenter"),
     (Error::DatacenterDown, "Remote DC has no server currently reachable"),
@@ -98,6 +102,7 @@ const FIXED: [(Error, &str); 18] = [
     (Error::WrongPeeringSecret, "invalid peering establishment secret"),
     (Error::TimedOut, "raft apply failed: timed out enqueuing operation"),
     (Error::LeadershipLost, "leadership lost while committing log"),
+    (Error::OutdatedIdentity, "the identity of the write is outdated"),
 ];
 
 type Kind = fn(String) -> Error;
@@ -182,6 +187,14 @@ impl Error {
         Error::Other(error.to_string())
     }
 
+    /// Whether the request has found no server that could execute it.
+    pub(crate) fn is_unavailable(&self) -> bool {
+        matches!(
+            self,
+            Error::NoLeader | Error::NoPath | Error::DatacenterDown | Error::Unreachable(_) | Error::Stopping
+        )
+    }
+
     /// Whether a known token was refused. An unknown one may only be missing on a server that lags behind.
     #[must_use]
     pub fn lacks_permission(&self) -> bool {
@@ -228,6 +241,7 @@ impl fmt::Display for Error {
             | Error::UnknownMethod(text)
             | Error::Unreachable(text)
             | Error::Interrupted(text)
+            | Error::OwnedBy(text)
             | Error::Other(text) => f.write_str(text),
             fixed => match FIXED.into_iter().find(|(error, _)| error == fixed) {
                 Some((_, text)) => f.write_str(text),
@@ -299,6 +313,8 @@ impl From<Error> for Status {
             | Error::NoPath
             | Error::Interrupted(_)
             | Error::LeadershipLost
+            | Error::OutdatedIdentity
+            | Error::OwnedBy(_)
             | Error::Other(_) => Code::Unknown,
         };
         Status::new(code, error.to_string())

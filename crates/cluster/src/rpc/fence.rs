@@ -1,6 +1,7 @@
 //! Lets the leader refuse a write that its agent has given up, if a newer one has overtaken it.
 //!
 //! Such a write can wait behind a firewall or in a frozen follower. An old check result would then end a lock.
+//! The fence is for writes without an identity: those of older agents, and all below feature level 12.
 //!
 //! Invariants: the fence is not replicated. A server that has not seen the newer write accepts the old one, and the
 //! agent's next comparison repairs the catalog.

@@ -102,8 +102,10 @@ pub struct MethodSpec {
     pub handled_by: HandledBy,
     pub owner: Owner,
     pub rate_class: RateClass,
-    /// Whether executing it twice does no harm. Other methods are sent again only if no server has executed them.
+    /// Whether executing it twice does no harm.
     pub is_repeatable: bool,
+    /// Whether one command carries it out, so that it can have an identity and be repeated.
+    pub has_receipt: bool,
     /// If false, an unknown token is no error, and the method gets no permissions.
     pub resolves_token: bool,
     /// Whether Consul answers it while a migration has not taken over.
@@ -136,10 +138,17 @@ impl MethodSpec {
             owner: Owner::Asked,
             rate_class: RateClass::Write,
             is_repeatable: false,
+            has_receipt: false,
             resolves_token: true,
             is_relayed: true,
             timer: None,
         }
+    }
+
+    /// A write that takes effect once, however often it is sent. It must propose its command with `LocalServer::commit`.
+    #[must_use]
+    pub const fn once(name: &'static str, level: Level) -> Self {
+        MethodSpec { has_receipt: true, ..MethodSpec::write(name, level) }
     }
 
     /// Whether it writes something other than a key.

@@ -25,6 +25,7 @@ pub(crate) mod method;
 pub mod peering;
 mod queries;
 pub(crate) mod query_specs;
+pub(crate) mod receipt;
 mod recipient;
 pub(crate) mod reuse;
 mod service_config;

@@ -44,7 +44,7 @@ impl Prober {
         spec: &MethodSpec,
         may: &Arc<dyn Authorizer>,
     ) -> Result<R, Error> {
-        Remote { client: self.0.clone(), address, may: Arc::clone(may) }.ask(spec, &Empty {}).await
+        Remote::new(self.0.clone(), address, Arc::clone(may)).ask(spec, &Empty {}).await
     }
 
     /// The address of the leader that a server names, or an empty one. Every version answers this.

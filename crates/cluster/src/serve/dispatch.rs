@@ -23,6 +23,7 @@ use crate::route::call::{Attempt, Request};
 use crate::rpc::audit::call::status;
 use crate::rpc::config_entries::{fields_of, unwrapped, with_fields};
 use crate::rpc::envelope::{Options, Origin};
+use crate::rpc::receipt::Identity;
 use crate::rpc::{Fields, Remote, UNKNOWN_METHOD, decode_call, unreadable};
 use crate::{Arguments, Error, Features};
 
@@ -129,7 +130,14 @@ impl Dispatcher {
                 }
             }
         };
-        let result = route.call(Request { spec, may: &may, mode: options.mode(), blocks }, attempt).await;
+        let identity =
+            options.write_identity.as_deref().map(|packed| Identity::unpack(packed).map(Arc::new)).transpose()?;
+        let identity = identity.as_ref().filter(|_| spec.has_receipt);
+        // An agent that stamps its writes sends them again by itself.
+        let is_origin = spec.has_receipt && identity.is_none() && options.sync_stamp.is_none();
+
+        let request = Request { spec, may: &may, mode: options.mode(), blocks, identity, is_origin };
+        let result = route.call(request, attempt).await;
         if is_relayed && route.relay_for(spec).is_some() {
             self.shadow(name, args, options, &result);
         }
@@ -150,6 +158,9 @@ impl Dispatcher {
             && (datacenter != options.datacenter || token != options.token)
         {
             fields = fields.and(Fields::of("Datacenter", datacenter)?).and(Fields::of("Token", token.expose())?);
+        }
+        if let (Some(identity), None) = (&remote.identity, &options.write_identity) {
+            fields = fields.and(Fields::of("WriteIdentity", &identity.pack())?);
         }
         if fields == Fields::default() {
             Ok(args.to_vec())

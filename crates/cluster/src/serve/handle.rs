@@ -84,7 +84,7 @@ impl Cluster {
         Cluster { route: self.route.prompt(), ..self }
     }
 
-    /// A handle whose calls leave a silent server after a second. A write then fails, although it may still be executed.
+    /// A handle for anti-entropy. Its reads share no call, and a write that it drops is withdrawn from a silent connection.
     #[must_use]
     pub fn urgent(self) -> Self {
         Cluster { route: Route { is_urgent: true, ..self.route }, ..self }
@@ -213,7 +213,7 @@ impl Cluster {
     /// of the gossip pool. Run it in a task that can be stopped.
     pub async fn tend_servers(&self, members: impl Fn() -> usize) {
         if let Some((servers, answers)) = self.servers().zip(self.client_answers()) {
-            tokio::join!(self.tend(servers, &members), answers.follow_servers(servers, &members));
+            tokio::join!(servers.tend(&self.client, &members), answers.follow_servers(servers, &members));
         }
     }
 

@@ -147,6 +147,7 @@ impl Cluster {
                 }
             }
         };
-        self.call(Request { spec: &Q::SPEC, may, mode: options.mode, blocks: options.blocks() }, attempt).await
+        self.call(Request { mode: options.mode, blocks: options.blocks(), ..Request::new(&Q::SPEC, may) }, attempt)
+            .await
     }
 }

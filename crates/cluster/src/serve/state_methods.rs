@@ -83,6 +83,7 @@ pub(super) fn all() -> Vec<Method> {
         run::<crate::features::digest::StateDigest>(),
         run::<crate::features::migration::MigrationRequest>(),
         run::<index::LeaderIndex>(),
+        run::<index::ReceiptIndex>(),
         run::<autopilot::AutopilotState>(),
         run::<autopilot::ServerHealth>(),
         run::<feature_gate::FeatureGateSet>(),
@@ -201,8 +202,7 @@ fn write(spec: &'static MethodSpec, decode: Decode) -> Method {
             _ => String::new(),
         };
 
-        call.server().check_stamp(call.options.sync_stamp.as_deref().copied())?;
-        let outcome = call.server().write(command, &**may).await?;
+        let outcome = call.server().execute(command, call.options.sync_stamp.as_deref().copied(), &**may).await?;
         pack_outcome(&id, spec, outcome).map_err(|error| unreadable(&error))
     })
 }

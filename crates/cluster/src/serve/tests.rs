@@ -64,7 +64,7 @@ fn commands_and_outcomes_round_trip() {
     {
         let command = Command::Kvs(KvsRequest { op, dir_ent: dir_ent.clone(), ..KvsRequest::default() });
         let method = commands::spec_of(&command).unwrap();
-        let args = commands::with_token(commands::pack(&command).unwrap(), "dc1", None).unwrap();
+        let args = commands::with_caller(commands::pack(&command).unwrap(), "dc1", None, None).unwrap();
         let Command::Kvs(again) = unpack(method.name, &args) else { panic!("another command") };
         assert_eq!((again.op, &again.dir_ent), (op, &dir_ent));
         let body = commands::pack_outcome("", method, outcome.clone()).unwrap();

@@ -218,6 +218,20 @@ impl Node {
         ));
     }
 
+    /// Drops what this server sends on the RPC connections that are open now. [`Node::unblock_rpc`] ends it.
+    pub(crate) fn lose_responses(&self) {
+        let port = self.port();
+        run(&format!("tc qdisc add dev {port} clsact"));
+
+        for socket in self.run("ss -Htn state established sport :8300").lines() {
+            let (_, caller) = socket.trim_end().rsplit_once(':').expect("the peer's port is last");
+            run(&format!(
+                "tc filter add dev {port} ingress protocol ip u32 match ip dport {caller} 0xffff \
+                 action mirred egress redirect dev hole"
+            ));
+        }
+    }
+
     /// Also drops the UDP packets that it sends. Call it after [`Node::block_rpc`].
     pub(crate) fn block_udp(&self) {
         run(&format!(

@@ -44,6 +44,7 @@ levels! {
     level_9_replays_its_own_log: 9,
     level_10_replays_its_own_log: 10,
     level_11_replays_its_own_log: 11,
+    level_12_replays_its_own_log: 12,
 }
 
 fn replay_level(level: Level) {

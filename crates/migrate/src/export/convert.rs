@@ -112,7 +112,8 @@ impl<'s> Conversion<'s> {
             | Record::LockDelay(_)
             | Record::Restored(_)
             | Record::FeatureLevel(_)
-            | Record::Migration(_) => false,
+            | Record::Migration(_)
+            | Record::Receipt(_) => false,
             Record::Coordinates(_)
             | Record::Session(_)
             | Record::Kv(_)

@@ -5,8 +5,8 @@
 //! reused. A cancelled, timed-out or failed call closes its stream. Errors indicate whether the call may have been
 //! received. Unreachable addresses are not redialled on every call.
 //!
-//! Behind a firewall, the kernel repeats a write that was given up. It could arrive much later, and undo a newer one. So
-//! its session is reset. See [`WriteKind`].
+//! Behind a firewall, the kernel repeats a write that was given up. An outdated result of a check could then arrive just
+//! before its correction, and end a lock. So its session is reset. See [`WriteKind`].
 //!
 //! Compat: servers of Consul 2.0.4 and later close a stream that is idle for `rpc_handshake_timeout` (5 s). A call that
 //! crosses that close fails just like one that was executed and lost its answer, so a write could not be repeated safely.
@@ -22,7 +22,7 @@ use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -140,7 +140,7 @@ pub struct Pool {
 /// Writes of different kinds do not wait on the same session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WriteKind {
-    /// A reset would fail it for good. So its session stays until all such writes have ended.
+    /// A reset might fail it for good.
     Single,
     /// Its caller sends the newest value again after a failure. The session is reset as soon as one is given up.
     Resent,
@@ -157,12 +157,13 @@ pub enum Port {
 
 /// See [`Pool::track_sending`].
 #[derive(Clone, Default)]
-pub struct Sent(Arc<AtomicBool>);
+pub struct Sent(Arc<AtomicUsize>);
 
 impl Sent {
+    /// The size of the arguments, if they may have been sent.
     #[must_use]
-    pub fn may_have_happened(&self) -> bool {
-        self.0.load(Ordering::Acquire)
+    pub fn bytes(&self) -> Option<usize> {
+        self.0.load(Ordering::Acquire).checked_sub(1)
     }
 }
 
@@ -244,9 +245,9 @@ impl Pool {
         self.write.insert((kind, Sent::default())).1.clone()
     }
 
-    fn note_sending(&self) {
+    fn note_sending(&self, bytes: usize) {
         if let Some((_, Sent(sent))) = &self.write {
-            sent.store(true, Ordering::Release);
+            sent.store(bytes + 1, Ordering::Release);
         }
     }
 
@@ -256,12 +257,6 @@ impl Pool {
             let state = link.state.lock();
             state.alive && state.is_vetted
         })
-    }
-
-    /// For how long no byte has come from this address. `None` if there is no session with it.
-    #[must_use]
-    pub fn silence(&self, address: SocketAddr) -> Option<Duration> {
-        self.shared.address(address).sessions.lock().iter().map(|link| link.pulse.silence()).min()
     }
 
     /// Whether a first session with this address is being opened.
@@ -277,15 +272,12 @@ impl Pool {
         self.shared.address(address).sessions.lock().iter().filter_map(|link| link.pulse.heard_at()).max()
     }
 
-    /// Whether a write waits on a session with this address, from which no byte has come for this long.
-    #[must_use]
-    pub fn has_write_in_silence(&self, address: SocketAddr, silence: Duration) -> bool {
-        let is_doubtful = |link: &Arc<Link>| link.pulse.silence() >= silence && link.state.lock().writes != [0; 2];
-        self.shared.address(address).sessions.lock().iter().any(is_doubtful)
-    }
-
-    /// Tries to connect within this time.
+    /// Tries to connect within this time. A port behind a gateway counts as open.
     pub async fn port_of(&self, address: SocketAddr, timeout: Duration) -> Port {
+        if self.gateways().is_some() && self.shared.dialer.tls.datacenter().is_some() {
+            return Port::Open;
+        }
+
         match tokio::time::timeout(timeout, self.shared.dialer.connect(address)).await {
             Ok(Ok(_)) => Port::Open,
             Ok(Err(_)) => Port::Closed,
@@ -375,7 +367,7 @@ impl Pool {
             },
         };
         let conversation = lease.conversation.insert(conversation);
-        self.note_sending();
+        self.note_sending(args.len());
         timeout_at(deadline, conversation.ask(method, args)).await.map_err(|_| busy())??;
         Ok(lease)
     }
@@ -384,7 +376,7 @@ impl Pool {
     /// sees the end of the archive and can still respond.
     pub async fn snapshot(&self, address: SocketAddr, first_message: Vec<u8>) -> io::Result<BoxedStream> {
         let (mut stream, _) = self.shared.dial(address, FirstByte::Snapshot).await?;
-        self.note_sending();
+        self.note_sending(0);
         stream.write_all(&first_message).await?;
         stream.flush().await?;
         Ok(stream)
@@ -402,13 +394,13 @@ impl Pool {
 
     /// Opens a gRPC connection.
     pub async fn grpc(&self, address: SocketAddr) -> io::Result<BoxedStream> {
-        self.note_sending();
+        self.note_sending(0);
         Ok(self.shared.dial(address, FirstByte::Grpc).await?.0)
     }
 
     /// The gRPC connection that all calls to this address share.
     pub async fn channel(&self, address: SocketAddr) -> io::Result<Channel> {
-        self.note_sending();
+        self.note_sending(0);
         let known = self.shared.address(address);
         let mut channel = known.channel.lock().await;
         match channel.as_ref().filter(|channel| !channel.is_closed()) {

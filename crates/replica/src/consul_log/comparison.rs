@@ -138,6 +138,7 @@ fn name(record: &Record) -> (String, String) {
         | Record::Restored(_)
         | Record::FeatureLevel(_)
         | Record::Migration(_)
+        | Record::Receipt(_)
         | Record::FederationState(_)
         | Record::Index { .. }
         | Record::Foreign(_) => "internal record".to_owned(),

@@ -365,6 +365,11 @@ impl Tasks {
         }
     }
 
+    /// The state keeps receipts for as long as tombstones.
+    pub(crate) fn receipt_made(&mut self, index: Index, now: Moment) {
+        self.tombstones.made(index, now);
+    }
+
     /// Called when tombstones up to `index` have been removed.
     pub(crate) fn tombstones_removed(&mut self, index: Index) {
         self.tombstones.removed(index);

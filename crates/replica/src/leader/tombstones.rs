@@ -1,4 +1,4 @@
-//! Removes the tombstones of deleted keys after some time, and the old lock-delays in the state with them.
+//! Removes the tombstones of deleted keys after some time, and the old lock-delays and receipts with them.
 
 use std::collections::BTreeMap;
 

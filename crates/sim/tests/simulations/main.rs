@@ -8,4 +8,6 @@ mod local;
 mod member;
 mod migration;
 mod outage;
+mod receipt;
 mod routing;
+mod servers;

@@ -17,7 +17,7 @@ use crate::tree::{root, sources};
 const LISTS: &str = "crates/state/stored";
 const CRATES: [&str; 5] = ["acl", "bridge", "ca", "state", "wire"];
 /// The concept and the name of the types from which all stored ones are reached.
-const ROOTS: [(&str, &str); 2] = [("command", "Command"), ("snapshot", "Record")];
+const ROOTS: [(&str, &str); 3] = [("command", "Command"), ("receipt", "WriteId"), ("snapshot", "Record")];
 
 /// A struct, an enum or an alias.
 struct Type {

@@ -78,7 +78,7 @@ pub struct Sign {
 }
 
 impl Endpoint for Sign {
-    const SPEC: MethodSpec = MethodSpec::write("ConnectCA.Sign", Level::MESH);
+    const SPEC: MethodSpec = MethodSpec::write("ConnectCA.Sign", Level::MESH).repeatable();
     type Part = Arc<Ca>;
     type Answer = IssuedCert;
 

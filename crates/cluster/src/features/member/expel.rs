@@ -155,7 +155,7 @@ fn is_in_raft(server: &LocalServer, members: &[Member]) -> bool {
 /// Autopilot takes a second to notice that a server has died.
 async fn answers(server: &LocalServer, peer: &ServerReport) -> bool {
     let Ok(address) = peer.address.parse() else { return false };
-    let remote = Remote { client: server.client().clone(), address, may: anonymous() };
+    let remote = Remote::new(server.client().clone(), address, anonymous());
 
     peer.leader || matches!(timeout(PING_WAIT, remote.ask::<_, Empty>(&PING, &Empty {})).await, Ok(Ok(_)))
 }

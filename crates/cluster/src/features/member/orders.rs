@@ -137,7 +137,7 @@ impl Endpoint for Revoke {
 pub struct Rotate {}
 
 impl Endpoint for Rotate {
-    const SPEC: MethodSpec = method("Cluster.Rotate");
+    const SPEC: MethodSpec = MethodSpec { has_receipt: true, ..method("Cluster.Rotate") };
     type Part = LocalServer;
     type Answer = Empty;
 
@@ -148,6 +148,7 @@ impl Endpoint for Rotate {
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Empty, Error> {
         MemberCommand::authorize(&**may)?;
         let keys = new_keys(server.state().require_authority()?).await?;
-        change(server, MemberCommand::Rotate(Box::new(keys))).await.map(|()| Empty {})
+        let command = state::Command::Member(MemberCommand::Rotate(Box::new(keys)));
+        server.commit(command, &Empty {}, &**may).await.map(|_| Empty {})
     }
 }

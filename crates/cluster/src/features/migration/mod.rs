@@ -143,7 +143,7 @@ impl Migration {
     }
 
     pub(crate) fn remote(&self, address: SocketAddr, token: &Secret) -> Remote {
-        Remote { client: self.server.client().clone(), address, may: Arc::new(ForwardedToken::granting(token.clone())) }
+        Remote::new(self.server.client().clone(), address, Arc::new(ForwardedToken::granting(token.clone())))
     }
 }
 

@@ -26,7 +26,7 @@ use crate::{Error, MethodSpec};
 const ADDRESSES_WAIT: Duration = Duration::from_secs(2);
 
 impl Endpoint for GenerateToken {
-    const SPEC: MethodSpec = MethodSpec::write("PeeringService.GenerateToken", Level::PEERING)
+    const SPEC: MethodSpec = MethodSpec::once("PeeringService.GenerateToken", Level::PEERING)
         .since_consul([1, 13, 0])
         .timed("consul.peering.generate_token");
     type Part = Arc<Peerings>;
@@ -59,9 +59,7 @@ impl Endpoint for GenerateToken {
         }
         peering.set_phase(Phase::Pending);
         let (peering_id, secret) = (peering.id.clone(), random_id());
-        server
-            .write(PeeringCommand::write(peering, Some(SecretChange::Generate(SecretPair::one(&secret)))), &**may)
-            .await?;
+        let command = PeeringCommand::write(peering, Some(SecretChange::Generate(SecretPair::one(&secret))));
         let datacenter = server.config().datacenter.clone();
         let token = Token {
             server_name: server_name(&datacenter, &bundle.trust_domain),
@@ -76,7 +74,10 @@ impl Endpoint for GenerateToken {
                 locality: peerings.settings.locality.clone(),
             },
         };
-        Ok(GeneratedToken { peering_token: token.encode() })
+
+        let generated = GeneratedToken { peering_token: token.encode() };
+        server.commit(command, &generated, &**may).await?;
+        Ok(generated)
     }
 }
 

@@ -8,8 +8,14 @@ use crate::Error;
 use crate::rpc::limits::Exceeded;
 
 const HOLD: Duration = Duration::from_secs(7);
-const WRITE: Plan =
-    Plan { needs_leader: true, is_repeatable: false, hold: HOLD, blocks: Duration::ZERO, patience: Patience::Full };
+const WRITE: Plan = Plan {
+    needs_leader: true,
+    is_repeatable: false,
+    has_identity: false,
+    hold: HOLD,
+    blocks: Duration::ZERO,
+    patience: Patience::Full,
+};
 const READ: Plan = Plan { is_repeatable: true, ..WRITE };
 const WATCH: Plan = Plan { blocks: Duration::from_secs(300), ..READ };
 const PROMPT: Plan = Plan { patience: Patience::None, ..READ };
@@ -154,23 +160,14 @@ fn failed_servers_of_another_datacenter_are_skipped_until_they_respond() {
 }
 
 #[test]
-fn a_silent_server_is_left_only_for_a_better_one() {
+fn a_silent_server_is_lost_only_for_a_prompt_call_to_another_datacenter() {
     let is_lost = |plan, known| Router::new(plan).is_lost(View::Datacenter(&servers(known)), address('a'));
     assert_eq!(
         ["a b", "a- b", "a- b-", "A+ b", "A", "b"].map(|known| is_lost(READ, known)),
-        [false, true, false, false, true, true]
+        [false, false, false, false, true, true]
     );
     assert!(is_lost(PROMPT, "a- b-"));
     assert!(!Router::new(PROMPT).is_lost(View::Client(&servers("a-")), address('a')));
-}
-
-#[test]
-fn a_watch_waits_only_once_for_a_server_that_is_out_of_reach() {
-    let mut watch = Router::new(WATCH);
-    assert_eq!([Router::new(READ).grace(), watch.grace()], [None, Some(Duration::from_secs(7))]);
-
-    watch.failed(Target::There(address('a')), Error::abandoned(), HOLD);
-    assert_eq!(watch.grace(), Some(Duration::ZERO));
 }
 
 #[test]
@@ -202,8 +199,8 @@ fn the_attempts_of_a_call_share_its_patience_with_new_connections() {
         router.dial_patience().as_secs()
     };
 
-    assert_eq!([0, 3, 10].map(|second| seconds_left(WRITE, refused(), second)), [8, 5, 0]);
-    assert_eq!([READ, WATCH].map(|plan| seconds_left(plan, Error::abandoned(), 33)), [0, 8]);
+    assert_eq!([0, 3, 10].map(|second| seconds_left(WRITE, refused(), second)), [9, 6, 0]);
+    assert_eq!([READ, WATCH].map(|plan| seconds_left(plan, Error::abandoned(), 33)), [0, 9]);
 }
 
 #[test]

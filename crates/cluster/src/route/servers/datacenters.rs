@@ -1,7 +1,4 @@
-//! The servers of other datacenters, and the probes that find out whether they respond.
-//!
-//! Invariants: probes run in the background and in parallel, so no request waits for one dead server after another.
-//! A datacenter is probed only while a server looks unhealthy or a call is slow.
+//! The servers of other datacenters. Each datacenter has its own list, connections and prober.
 //!
 //! Not here: server discovery (the WAN pool), and choosing a server (`router.rs`).
 
@@ -9,30 +6,20 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use futures_util::future::join_all;
 use parking_lot::RwLock;
-use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{PROBE_INTERVAL, Servers};
+use super::{Prober, Scope, Servers};
 use crate::Error;
 use crate::route::router::KnownServer;
-use crate::rpc::{self, RpcClient};
-
-/// A call that takes longer starts the probes.
-const SLOW: Duration = Duration::from_millis(500);
-/// Enough for a connection with TLS around the world.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+use crate::rpc::RpcClient;
 
 /// Another datacenter.
 pub(crate) struct Datacenter {
     pub client: RpcClient,
     pub servers: Servers,
-    /// Each slow call holds a clone.
-    slow_calls: Arc<()>,
 }
 
 impl Datacenter {
@@ -47,61 +34,12 @@ impl Datacenter {
         tracing::warn!(
             target: "agent.server.rpc", datacenter, %address, %error, "server in remote datacenter is not responding"
         );
-        self.servers.0.doubt.notify_one();
-    }
-
-    /// Keeps the servers probed from the moment a call is slower than `expected` until this future is dropped.
-    pub(crate) async fn probe_while_waiting(&self, expected: Duration) -> Infallible {
-        sleep(expected + SLOW).await;
-        let _slow = Arc::clone(&self.slow_calls);
-        self.servers.0.doubt.notify_one();
-        std::future::pending().await
-    }
-
-    fn follow(&self, servers: Vec<KnownServer>) {
-        let (alive, count) = (self.servers.addresses(|server| server.is_alive), self.servers.with(<[_]>::len));
-        for server in servers.iter().filter(|server| !server.is_alive && alive.contains(&server.address)) {
-            // Connections to a dead server can stay open for a long time.
-            self.client.pool.forget(server.address);
-        }
-        let has_grown = servers.len() > count;
-        self.servers.follow(servers);
-        if has_grown {
-            // Otherwise all servers would use the one that joined the pool first.
-            self.servers.reorder(|order| order.shuffle(&mut rand::rng()));
-        }
-        if !self.is_healthy() {
-            self.servers.0.doubt.notify_one();
-        }
-    }
-
-    fn is_healthy(&self) -> bool {
-        self.servers.with(|servers| servers.iter().all(KnownServer::is_healthy))
-    }
-
-    /// `prober` has connections of its own, so that a ping does not wait behind a large response.
-    async fn probe(self: Arc<Self>, prober: RpcClient) {
-        loop {
-            if self.is_healthy() && Arc::strong_count(&self.slow_calls) == 1 {
-                self.servers.0.doubt.notified().await;
-            }
-            let ping = async |address| {
-                let responds = prober.probe(address, &rpc::PING, PROBE_TIMEOUT).await.is_some();
-                if !responds {
-                    // After an outage, a new connection works sooner than TCP retransmits on the old one.
-                    prober.pool.forget(address);
-                    self.client.pool.forget(address);
-                }
-                self.servers.set_contact(address, responds);
-            };
-            join_all(self.servers.addresses(|_| true).into_iter().map(ping)).await;
-            sleep(PROBE_INTERVAL).await;
-        }
+        self.servers.tell(|detector, now| detector.doubt(address, now));
     }
 }
 
 /// A datacenter, and the task that probes it.
-type Probed = (Arc<Datacenter>, AbortOnDropHandle<()>);
+type Probed = (Arc<Datacenter>, AbortOnDropHandle<Infallible>);
 
 /// All other datacenters.
 pub struct Datacenters {
@@ -124,18 +62,18 @@ impl Datacenters {
         let mut known = self.known.write();
         for (_, (removed, _)) in known.extract_if(.., |name, _| !servers.contains_key(name)) {
             // This ends the calls that still wait there.
-            removed.follow(Vec::new());
+            removed.servers.follow(Vec::new());
         }
         for (name, servers) in servers {
-            known.entry(name).or_insert_with_key(|name| self.start(name)).0.follow(servers);
+            known.entry(name).or_insert_with_key(|name| self.start(name)).0.servers.follow(servers);
         }
     }
 
     fn start(&self, name: &str) -> Probed {
         let client = self.own.of_datacenter(name);
-        let datacenter = Arc::new(Datacenter { client, servers: Servers::default(), slow_calls: Arc::default() });
-        let probing = tokio::spawn(Arc::clone(&datacenter).probe(self.own.of_datacenter(name)));
-        (datacenter, AbortOnDropHandle::new(probing))
+        let servers = Servers::new(Scope::Wan);
+        let prober = Prober { servers: servers.clone(), client: client.clone(), own_address: None };
+        (Arc::new(Datacenter { client, servers }), AbortOnDropHandle::new(tokio::spawn(prober.run())))
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<Arc<Datacenter>> {

@@ -1,44 +1,35 @@
-//! The servers of a datacenter that this agent knows from gossip, and whether they respond.
+//! The servers that this agent can call, and which one it asks.
 //!
-//! A client agent has one such list. A server has one for each other datacenter (`datacenters.rs`).
+//! A client agent has one such list. A server has one for its peers, and one for each other datacenter. `detector.rs` and
+//! `waiting.rs` have the rules, and `prober.rs` sends the probes. This file is the lock around the detector.
 
-mod alternative;
-mod block;
-mod cut_off;
 mod datacenters;
-mod deposed;
-mod hearsay;
-mod leader;
+mod detector;
 mod order;
-mod per_server;
-mod silence;
+mod prober;
 mod strays;
+#[cfg(test)]
+mod tests;
+mod waiting;
 
+use std::future::pending;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
 pub(crate) use self::datacenters::Datacenter;
 pub use self::datacenters::Datacenters;
-use self::deposed::Election;
-pub(crate) use self::deposed::Pings;
-pub(crate) use self::hearsay::Hearsay;
-use self::leader::Demand;
-use self::order::Order;
+pub use self::detector::{Detector, Effect, Probe, Reply, SLOW, Scope, Tick};
+pub(crate) use self::prober::Prober;
+pub use self::prober::{FORWARD_TIMEOUT, PORT_TIMEOUT, PROBE_TIMEOUT};
 pub(crate) use self::strays::{Expected, PeersQuestion, Vetter, Vetting};
-use super::router::{Contact, KnownServer};
-use crate::{Route, rpc};
-
-/// A server must answer a ping within this time to become the preferred server.
-const REBALANCE_TIMEOUT: Duration = Duration::from_secs(5);
-/// After an election, a client agent leaves its server unless that names a leader within this time.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
-/// The pause between two rounds of probes.
-const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+pub use self::waiting::{Verdict, Waiting};
+use super::router::KnownServer;
+use crate::rpc::RpcClient;
 
 /// The servers of one datacenter. Clones share the same list.
 #[derive(Debug, Clone)]
@@ -46,43 +37,39 @@ pub struct Servers(Arc<List>);
 
 #[derive(Debug)]
 struct List {
-    /// Announces changes of the servers and their health, but not of their order.
-    order: watch::Sender<Order>,
-    /// Asks for a round of probes.
-    doubt: Notify,
-    demand: Demand,
-    /// Each is held during a round of pings, so that slow calls share it.
-    silence: tokio::sync::Mutex<silence::Rounds>,
-    cut_off: tokio::sync::Mutex<Option<cut_off::Round>>,
-    election: watch::Sender<Option<Election>>,
-    pings: Pings,
-    alternative: alternative::Probes,
+    /// Announces only what concerns the waiting calls.
+    detector: watch::Sender<Detector>,
+    /// The detector's times count from here.
+    created: Instant,
+    /// Wakes the prober.
+    has_input: Notify,
+    leader_calls: AtomicU64,
     vetter: Vetter,
-    /// The side that gossip shows for these servers.
+    /// The side that these servers should be on.
     side: parking_lot::Mutex<Option<u64>>,
 }
 
 impl Default for Servers {
     fn default() -> Self {
-        Servers(Arc::new(List {
-            order: watch::Sender::new(Order::new(Instant::now())),
-            doubt: Notify::new(),
-            demand: Demand::default(),
-            silence: tokio::sync::Mutex::default(),
-            cut_off: tokio::sync::Mutex::default(),
-            election: watch::Sender::new(None),
-            pings: Pings::default(),
-            alternative: alternative::Probes::default(),
-            vetter: Vetter::default(),
-            side: parking_lot::Mutex::default(),
-        }))
+        Servers::new(Scope::Lan)
     }
 }
 
 impl Servers {
+    pub(crate) fn new(scope: Scope) -> Self {
+        Servers(Arc::new(List {
+            detector: watch::Sender::new(Detector::new(scope)),
+            created: Instant::now(),
+            has_input: Notify::new(),
+            leader_calls: AtomicU64::new(1),
+            vetter: Vetter::default(),
+            side: parking_lot::Mutex::default(),
+        }))
+    }
+
     /// Updates the list from gossip.
     pub fn follow(&self, known: Vec<KnownServer>) {
-        self.update(|order| order.follow(known, &mut rand::rng()));
+        self.tell(|detector, _| detector.follow(known, &mut rand::rng()));
     }
 
     /// Sets the side that new connections expect.
@@ -100,141 +87,113 @@ impl Servers {
         Expected { servers: self.addresses(|_| true), side: *self.0.side.lock() }
     }
 
-    /// The server for the next request.
-    #[must_use]
-    pub fn pick(&self) -> Option<SocketAddr> {
-        self.with(|servers| servers.first().map(|server| server.address))
-    }
-
-    /// Moves a server to the end of the list, so that the next one is used.
-    pub fn failed(&self, address: SocketAddr) {
-        self.reorder(|order| order.failed(address));
-    }
-
-    /// Call this when the leader may have changed.
-    pub fn doubt_leader(&self) {
-        self.reorder(|order| order.set_leader(None));
-        self.doubt_first();
-    }
-
-    /// Asks for a probe of the server in use. If that server names no leader in time, running reads move to another one.
-    pub(crate) fn doubt_first(&self) {
-        self.0.doubt.notify_one();
-    }
-
     pub(crate) fn vetter(&self) -> &Vetter {
         &self.0.vetter
     }
 
+    /// The server for the next request.
+    #[must_use]
+    pub fn pick(&self) -> Option<SocketAddr> {
+        self.with(|servers| servers.iter().min_by_key(|server| server.contact.rank()).map(|server| server.address))
+    }
+
+    /// Moves a server to the end of the list, so that the next one is used.
+    pub fn failed(&self, address: SocketAddr) {
+        self.update(|detector, _| detector.failed(address));
+    }
+
+    /// Call this when the leader may have changed. Gossip needs several seconds to notice that the old one is frozen.
+    pub fn doubt_leader(&self) {
+        self.update(|detector, _| detector.forget_leader());
+        self.doubt_first();
+    }
+
+    /// Asks for a ping of the server in use.
+    pub(crate) fn doubt_first(&self) {
+        if let Some(first) = self.pick() {
+            self.tell(|detector, now| detector.doubt(first, now));
+        }
+    }
+
+    pub(crate) fn count_leader_call(&self) {
+        if self.0.leader_calls.fetch_add(1, Ordering::Relaxed).is_multiple_of(detector::BUSY_CALLS) {
+            self.tell(Detector::count_leader_calls);
+        }
+    }
+
+    /// Asks these peers which of them leads.
+    pub(crate) fn seek_leader(&self, peers: impl Iterator<Item = SocketAddr>) {
+        self.follow(peers.map(|peer| KnownServer::new(peer.to_string(), peer, true)).collect());
+        self.tell(Detector::seek_leader);
+    }
+
+    /// Probes the servers of a client agent, and spreads agents over them. `members` returns the size of the gossip pool.
+    pub(crate) async fn tend(&self, client: &RpcClient, members: impl Fn() -> usize) {
+        let rebalancing = async {
+            loop {
+                sleep(order::rebalance_pause(members(), self.with(<[_]>::len), rand::random())).await;
+                self.tell(|detector, now| detector.rebalance(now, &mut rand::rng()));
+            }
+        };
+        tokio::select! {
+            never = Prober { servers: self.clone(), client: client.clone(), own_address: None }.run() => match never {},
+            () = rebalancing => {}
+        }
+    }
+
     pub(crate) fn with<T>(&self, look: impl FnOnce(&[KnownServer]) -> T) -> T {
-        look(self.0.order.borrow().servers())
-    }
-
-    pub(crate) fn changes(&self) -> watch::Receiver<impl Send + Sync + use<>> {
-        self.0.order.subscribe()
-    }
-
-    /// Returns as soon as a server is known.
-    pub(crate) async fn any(&self) {
-        // The sender lives as long as this list.
-        let _ = self.0.order.subscribe().wait_for(|order| !order.servers().is_empty()).await;
-    }
-
-    /// Returns as soon as no server is known.
-    pub(crate) async fn none(&self) {
-        let _ = self.0.order.subscribe().wait_for(|order| order.servers().is_empty()).await;
+        look(self.detector().servers())
     }
 
     pub(crate) fn addresses(&self, wanted: impl Fn(&KnownServer) -> bool) -> Vec<SocketAddr> {
         self.with(|servers| servers.iter().filter(|server| wanted(server)).map(|server| server.address).collect())
     }
 
-    fn set_contact(&self, address: SocketAddr, responds: bool) {
-        self.update(|order| order.set_contact(address, if responds { Contact::Responds } else { Contact::Silent }));
+    /// It holds the lock.
+    pub(crate) fn detector(&self) -> watch::Ref<'_, Detector> {
+        self.0.detector.borrow()
     }
 
-    /// Wakes the running calls if the change concerns them.
-    fn update(&self, change: impl FnOnce(&mut Order)) {
-        self.0.order.send_if_modified(|order| {
-            let before = order.servers().to_vec();
-            change(order);
-            before.len() != order.servers().len() || !before.iter().all(|server| order.servers().contains(server))
-        });
+    pub(crate) fn changes(&self) -> watch::Receiver<Detector> {
+        self.0.detector.subscribe()
     }
 
-    fn reorder<T>(&self, change: impl FnOnce(&mut Order) -> T) -> Option<T> {
-        let mut result = None;
-        self.0.order.send_if_modified(|order| {
-            result = Some(change(order));
-            false
+    /// Returns as soon as a server is known.
+    pub(crate) async fn any(&self) {
+        // The sender lives as long as this list.
+        let _ = self.changes().wait_for(|detector| !detector.servers().is_empty()).await;
+    }
+
+    /// Returns as soon as no server is known.
+    pub(crate) async fn none(&self) {
+        let _ = self.changes().wait_for(|detector| detector.servers().is_empty()).await;
+    }
+
+    /// The detector's time.
+    pub(crate) fn now(&self) -> Duration {
+        self.0.created.elapsed()
+    }
+
+    /// Without a time, it never returns.
+    pub(crate) async fn sleep_until(&self, time: Option<Duration>) {
+        match time {
+            Some(time) => sleep_until(self.0.created + time).await,
+            None => pending().await,
+        }
+    }
+
+    /// Gives the detector an input that may call for a probe.
+    pub(crate) fn tell(&self, input: impl FnOnce(&mut Detector, Duration)) {
+        self.update(input);
+        self.0.has_input.notify_one();
+    }
+
+    pub(crate) fn update<T: Default>(&self, change: impl FnOnce(&mut Detector, Duration) -> T) -> T {
+        let mut result = T::default();
+        self.0.detector.send_if_modified(|detector| {
+            result = change(detector, self.now());
+            detector.take_news()
         });
         result
-    }
-}
-
-impl Route {
-    /// Keeps a client agent on a server that responds, and spreads agents over the servers. `members` returns the size
-    /// of the gossip pool.
-    pub(crate) async fn tend(&self, servers: &Servers, members: impl Fn() -> usize) {
-        tokio::join!(
-            self.rebalance(servers, members),
-            self.check_doubted(servers),
-            self.follow_leader(servers),
-            servers.learn_first_leader(&self.client),
-        );
-    }
-
-    /// Shuffles the servers regularly. The first one in the new order that answers a ping is used from then on.
-    async fn rebalance(&self, servers: &Servers, members: impl Fn() -> usize) {
-        loop {
-            let due = servers.0.order.borrow().rebalance_at();
-            sleep_until(due).await;
-            let members = members();
-            let proposed = servers.reorder(|order| order.propose(Instant::now(), members, &mut rand::rng()));
-            let proposed = proposed.unwrap_or_default();
-            for (at, server) in proposed.iter().enumerate() {
-                if self.client.probe(server.address, &rpc::PING, REBALANCE_TIMEOUT).await.is_some() {
-                    servers.reorder(|order| order.settle(proposed, at));
-                    break;
-                }
-            }
-        }
-    }
-
-    /// Gossip needs several seconds to notice a frozen server. So the agent probes its server after an election or a slow lookup.
-    ///
-    /// Each such event causes one probe, so that agents do not keep moving between overloaded servers.
-    async fn check_doubted(&self, servers: &Servers) {
-        loop {
-            let mut changes = servers.changes();
-            let silent = servers.addresses(|server| server.contact == Contact::Silent);
-            let doubted = tokio::select! {
-                () = servers.0.doubt.notified() => servers.pick().into_iter().collect(),
-                () = sleep(PROBE_INTERVAL), if !silent.is_empty() => silent,
-                _ = changes.changed(), if silent.is_empty() => continue,
-            };
-            let check = |address| async move {
-                let leader = self.leader_named_by(address).await.unwrap_or_default();
-                if leader.parse().is_ok_and(|leader: SocketAddr| leader != address) {
-                    servers.note_follower(address);
-                }
-
-                let has_leader = !leader.is_empty();
-                if !has_leader {
-                    if servers.pick() == Some(address) && servers.addresses(KnownServer::is_healthy).contains(&address)
-                    {
-                        tracing::info!(target: "agent", %address, "the server in use names no leader in time; trying the others first");
-                    }
-                    servers.failed(address);
-                }
-                servers.set_contact(address, has_leader);
-            };
-            join_all(doubted.into_iter().map(check)).await;
-        }
-    }
-
-    /// `None` if the server does not answer in time. Empty if it knows no leader.
-    pub(super) async fn leader_named_by(&self, address: SocketAddr) -> Option<String> {
-        self.client.leader_named_by(address, LEADER_TIMEOUT).await
     }
 }

@@ -9,7 +9,7 @@ use super::{DENIED, Error, FIXED, INVALID, Kind, NOT_FOUND, shortened};
 use crate::rpc::limits::Exceeded;
 
 /// The kinds that keep their text.
-const WITH_TEXT: [(&str, Kind); 8] = [
+const WITH_TEXT: [(&str, Kind); 9] = [
     ("invalid", INVALID),
     ("not-found", NOT_FOUND),
     ("denied", DENIED),
@@ -17,6 +17,7 @@ const WITH_TEXT: [(&str, Kind); 8] = [
     ("already-bootstrapped", Error::AlreadyBootstrapped),
     ("unknown-method", Error::UnknownMethod),
     ("interrupted", Error::Interrupted),
+    ("owned-by", Error::OwnedBy),
     ("other", Error::Other),
 ];
 
@@ -56,6 +57,8 @@ impl Error {
             Error::Interrupted(_) => "interrupted",
             Error::TimedOut => "timed-out",
             Error::LeadershipLost => "leadership-lost",
+            Error::OutdatedIdentity => "outdated-identity",
+            Error::OwnedBy(_) => "owned-by",
             // A failure may pass, so a caller must not take it as a refusal. The next two concern a server that the
             // caller has not chosen.
             Error::Refused(state::Error::Failed(_))

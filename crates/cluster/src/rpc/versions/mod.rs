@@ -109,14 +109,19 @@ impl ServerVersions {
         self.0.load().get(&address).is_some_and(|server| server.level >= Some(Level::REPAIR))
     }
 
-    /// Whether the servers behind this address would apply a write that a newer one has overtaken. See `fence.rs`.
-    pub(crate) fn lacks_fence(&self, address: SocketAddr) -> bool {
-        self.0.load().get(&address).is_some_and(|server| server.level < Some(Level::MEMBERS))
+    /// Whether a server behind this address would ignore the identity of a write.
+    pub(crate) fn lacks_receipts(&self, address: SocketAddr) -> bool {
+        self.0.load().get(&address).is_some_and(|server| server.level < Some(Level::RECEIPTS))
     }
 
+    pub(crate) fn datacenter_lacks_receipts(&self, datacenter: &str) -> bool {
+        self.0.load().values().any(|server| server.level < Some(Level::RECEIPTS) && server.datacenter == datacenter)
+    }
+
+    /// Whether these servers refuse a write that a newer one has overtaken. See `fence.rs`.
     #[must_use]
     pub fn all_have_fence(&self, datacenter: &str) -> bool {
-        self.oldest_in(datacenter).is_some_and(|server| !self.lacks_fence(server.address))
+        self.oldest_in(datacenter).is_some_and(|server| server.level >= Some(Level::MEMBERS))
     }
 
     pub(crate) fn runs_consul(&self, address: SocketAddr) -> bool {

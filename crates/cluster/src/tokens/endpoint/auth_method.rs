@@ -9,10 +9,11 @@ use state::acl::{
     AclCommand, AuthMethod, AuthMethodBatchDelete, AuthMethodBatchSet, BindingRule, BindingRuleBatchDelete,
     BindingRuleBatchSet, BindingRuleRead,
 };
-use state::{Level, ReadSet, execute};
+use state::receipt::Recalled;
+use state::{Level, ReadSet, State, execute};
 
 use super::oidc::permit_oidc;
-use super::{AuthMethods, change_acls, fresh_id, has_global_method, permit_acl_change};
+use super::{AuthMethods, change_acls, fresh_id, has_global_method, permit_acl_change, stored};
 use crate::route::endpoint::Endpoint;
 use crate::rpc::audit::Object;
 use crate::tokens::auth_method::{OIDC, binding_rule, token_name_format};
@@ -30,7 +31,7 @@ pub struct AuthMethodSet {
 }
 
 impl Endpoint for AuthMethodSet {
-    const SPEC: MethodSpec = MethodSpec::write("ACL.AuthMethodSet", Level::FIRST)
+    const SPEC: MethodSpec = MethodSpec::once("ACL.AuthMethodSet", Level::FIRST)
         .with_later_fields(&[
             ([1, 8, 0], &["AuthMethod.DisplayName", "AuthMethod.MaxTokenTTL", "AuthMethod.TokenLocality=global"]),
             ([1, 22, 7], &["AuthMethod.TokenNameFormat"]),
@@ -45,6 +46,10 @@ impl Endpoint for AuthMethodSet {
 
     fn belongs_to_primary(&self, _server: &LocalServer, _may: &dyn Authorizer) -> bool {
         self.auth_method.makes_global_tokens()
+    }
+
+    fn recall(&self, state: &State, first: Recalled) -> Result<AuthMethod, Error> {
+        stored(&first, |name| state.acl_auth_method(name))
     }
 
     async fn run(self, methods: &Arc<AuthMethods>, may: &Arc<dyn Authorizer>) -> Result<AuthMethod, Error> {
@@ -73,7 +78,7 @@ impl Endpoint for AuthMethodSet {
             return Err(state::Error::failed(text).into());
         }
         let batch = AuthMethodBatchSet { auth_methods: vec![method] };
-        let state = change_acls(server, AclCommand::AuthMethodSet(batch)).await?;
+        let state = change_acls(server, AclCommand::AuthMethodSet(batch), &name).await?;
         Ok(state.acl_auth_method(&name).map(Arc::unwrap_or_clone).unwrap_or_default())
     }
 }
@@ -87,7 +92,7 @@ pub struct AuthMethodDelete {
 
 impl Endpoint for AuthMethodDelete {
     const SPEC: MethodSpec =
-        MethodSpec::write("ACL.AuthMethodDelete", Level::FIRST).timed("consul.acl.authmethod.delete");
+        MethodSpec::once("ACL.AuthMethodDelete", Level::FIRST).timed("consul.acl.authmethod.delete");
     type Part = LocalServer;
     type Answer = bool;
 
@@ -103,7 +108,7 @@ impl Endpoint for AuthMethodDelete {
         let state = permit_acl_change(server, &**may)?;
         state.acl_auth_method(&self.auth_method_name).ok_or_else(|| missing("auth method"))?;
         let auth_method_names = vec![self.auth_method_name];
-        change_acls(server, AclCommand::AuthMethodDelete(AuthMethodBatchDelete { auth_method_names })).await?;
+        change_acls(server, AclCommand::AuthMethodDelete(AuthMethodBatchDelete { auth_method_names }), true).await?;
         Ok(true)
     }
 }
@@ -116,7 +121,7 @@ pub struct BindingRuleSet {
 }
 
 impl Endpoint for BindingRuleSet {
-    const SPEC: MethodSpec = MethodSpec::write("ACL.BindingRuleSet", Level::FIRST)
+    const SPEC: MethodSpec = MethodSpec::once("ACL.BindingRuleSet", Level::FIRST)
         .with_later_fields(&[([1, 17, 0], &["BindingRule.BindVars"])])
         .timed("consul.acl.bindingrule.upsert");
     type Part = LocalServer;
@@ -132,12 +137,16 @@ impl Endpoint for BindingRuleSet {
         has_global_method(server, &method)
     }
 
+    fn recall(&self, state: &State, first: Recalled) -> Result<BindingRule, Error> {
+        stored(&first, |id| state.acl_binding_rule(id))
+    }
+
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<BindingRule, Error> {
         let state = permit_acl_change(server, &**may)?;
         let rule = binding_rule(&state, self.binding_rule, &fresh_id())?;
         let id = rule.id.clone();
         let batch = BindingRuleBatchSet { binding_rules: vec![rule] };
-        let state = change_acls(server, AclCommand::BindingRuleSet(batch)).await?;
+        let state = change_acls(server, AclCommand::BindingRuleSet(batch), &id).await?;
         Ok(state.acl_binding_rule(&id).map(Arc::unwrap_or_clone).unwrap_or_default())
     }
 }
@@ -152,7 +161,7 @@ pub struct BindingRuleDelete {
 
 impl Endpoint for BindingRuleDelete {
     const SPEC: MethodSpec =
-        MethodSpec::write("ACL.BindingRuleDelete", Level::FIRST).timed("consul.acl.bindingrule.delete");
+        MethodSpec::once("ACL.BindingRuleDelete", Level::FIRST).timed("consul.acl.bindingrule.delete");
     type Part = LocalServer;
     type Answer = bool;
 
@@ -171,7 +180,7 @@ impl Endpoint for BindingRuleDelete {
         let known = execute(&known, &state, &mut ReadSet::default(), &**may)?.answer;
         known.ok_or_else(|| missing("binding rule"))?;
         let binding_rule_ids = vec![self.binding_rule_id];
-        change_acls(server, AclCommand::BindingRuleDelete(BindingRuleBatchDelete { binding_rule_ids })).await?;
+        change_acls(server, AclCommand::BindingRuleDelete(BindingRuleBatchDelete { binding_rule_ids }), true).await?;
         Ok(true)
     }
 }

@@ -8,9 +8,10 @@ use net::blocking::DATA_DIRECTORY;
 use serde::{Deserialize, Serialize};
 use server::wall_clock;
 use state::acl::{AclCommand, Token, TokenBootstrap, admit};
-use state::{Index, Level};
+use state::receipt::Recalled;
+use state::{Index, Level, State};
 
-use super::{change_acls, fresh_id, permit_acls};
+use super::{change_acls, fresh_id, permit_acls, stored};
 use crate::route::endpoint::Endpoint;
 use crate::rpc::audit::Object;
 use crate::{Error, LocalServer, MethodSpec, RateClass};
@@ -30,7 +31,7 @@ pub struct BootstrapTokens {
 
 impl Endpoint for BootstrapTokens {
     /// Compat: Consul counts it as a read.
-    const SPEC: MethodSpec = MethodSpec::write("ACL.BootstrapTokens", Level::FIRST)
+    const SPEC: MethodSpec = MethodSpec::once("ACL.BootstrapTokens", Level::FIRST)
         .with_later_fields(&[([1, 15, 0], &["BootstrapSecret"])])
         .counted_as(RateClass::Read);
     type Part = LocalServer;
@@ -38,6 +39,10 @@ impl Endpoint for BootstrapTokens {
 
     fn made(answer: &Token) -> Option<Object> {
         Some(Object::of_token(answer))
+    }
+
+    fn recall(&self, state: &State, first: Recalled) -> Result<Token, Error> {
+        stored(&first, |id| state.acl_token(id))
     }
 
     async fn run(self, server: &LocalServer, _may: &Arc<dyn Authorizer>) -> Result<Token, Error> {
@@ -65,7 +70,9 @@ impl Endpoint for BootstrapTokens {
         let secret = if secret.is_empty() { Secret::new(fresh_id()) } else { secret };
         let accessor = fresh_id();
         let token = Token::management(&accessor, secret, "Bootstrap Token (Global Management)", wall_clock());
-        let stored = change_acls(server, AclCommand::Bootstrap(Box::new(TokenBootstrap { token, reset_index }))).await;
+        let stored =
+            change_acls(server, AclCommand::Bootstrap(Box::new(TokenBootstrap { token, reset_index })), &accessor)
+                .await;
         let state = stored.map_err(|error| match (error, server.state().acl_bootstrapped()) {
             // Another request came first.
             (Error::Refused(_), Some(reset)) if reset != reset_index => already_bootstrapped(reset),

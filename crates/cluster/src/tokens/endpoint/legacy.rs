@@ -25,7 +25,7 @@ pub struct LegacyApply {
 }
 
 impl Endpoint for LegacyApply {
-    const SPEC: MethodSpec = MethodSpec::write("ACL.Apply", Level::FIRST);
+    const SPEC: MethodSpec = MethodSpec::once("ACL.Apply", Level::FIRST);
     type Part = LocalServer;
     type Answer = String;
 
@@ -48,7 +48,7 @@ impl Endpoint for LegacyApply {
         admit(&op, &acl, known.as_deref())?;
         let id = acl.id.expose().to_owned();
         let request = LegacyRequest { op, acl, accessor_id: fresh_id(), ..LegacyRequest::default() };
-        change_acls(server, AclCommand::Legacy(request)).await?;
+        change_acls(server, AclCommand::Legacy(request), &id).await?;
         Ok(id)
     }
 }

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use acl::{Authorizer, Secret};
 use serde::{Deserialize, Serialize};
 use server::wall_clock;
-use state::Level;
 use state::acl::admit::{self, Lifetimes, Origin};
 use state::acl::{AclCommand, AuthMethod, Token, TokenBatchDelete};
+use state::receipt::Recalled;
+use state::{Level, State};
 
 use super::token::{new_token_ids, store};
-use super::{AuthMethods, change_acls, has_global_method, permit_acls};
+use super::{AuthMethods, change_acls, has_global_method, permit_acls, stored};
 use crate::route::endpoint::Endpoint;
 use crate::rpc::audit::Object;
 use crate::tokens::auth_method::Identity;
@@ -39,7 +40,7 @@ pub struct LoginParams {
 }
 
 impl Endpoint for Login {
-    const SPEC: MethodSpec = MethodSpec::write("ACL.Login", Level::FIRST).timed("consul.acl.login").without_token();
+    const SPEC: MethodSpec = MethodSpec::once("ACL.Login", Level::FIRST).timed("consul.acl.login").without_token();
     type Part = Arc<AuthMethods>;
     type Answer = Token;
 
@@ -53,6 +54,10 @@ impl Endpoint for Login {
 
     fn belongs_to_primary(&self, server: &LocalServer, _may: &dyn Authorizer) -> bool {
         self.auth.as_ref().is_some_and(|auth| has_global_method(server, &auth.auth_method))
+    }
+
+    fn recall(&self, state: &State, first: Recalled) -> Result<Token, Error> {
+        stored(&first, |id| state.acl_token(id))
     }
 
     async fn run(self, methods: &Arc<AuthMethods>, may: &Arc<dyn Authorizer>) -> Result<Token, Error> {
@@ -113,7 +118,7 @@ pub(super) async fn grant(
 pub struct Logout {}
 
 impl Endpoint for Logout {
-    const SPEC: MethodSpec = MethodSpec::write("ACL.Logout", Level::FIRST).timed("consul.acl.logout");
+    const SPEC: MethodSpec = MethodSpec::once("ACL.Logout", Level::FIRST).timed("consul.acl.logout");
     type Part = LocalServer;
     type Answer = bool;
 
@@ -126,7 +131,7 @@ impl Endpoint for Logout {
         permit_acls(server)?;
         let token = admit::logout(&server.state(), may.secret().map_or("", Secret::expose))?;
         let token_ids = vec![token.accessor_id.clone()];
-        change_acls(server, AclCommand::TokenDelete(TokenBatchDelete { token_ids })).await?;
+        change_acls(server, AclCommand::TokenDelete(TokenBatchDelete { token_ids }), true).await?;
         Ok(true)
     }
 }

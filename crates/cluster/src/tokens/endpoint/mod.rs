@@ -20,7 +20,9 @@ mod token;
 use std::sync::Arc;
 
 use acl::{Authorizer, Need, Resource};
+use serde::Serialize;
 use state::acl::AclCommand;
+use state::receipt::Recalled;
 use state::{Command, State};
 
 pub use self::auth_method::{AuthMethodDelete, AuthMethodSet, BindingRuleDelete, BindingRuleSet};
@@ -33,6 +35,7 @@ pub use self::question::{Allowed, AuthorizationRequest, Authorize, Explain, Expl
 pub use self::role::{RoleDelete, RoleSet};
 pub use self::token::{TokenClone, TokenDelete, TokenSet, create_agent_token, new_token_ids};
 use super::auth_method::Verifier;
+use crate::route::calling::decode;
 use crate::{Error, LocalServer};
 
 /// What a server keeps about auth methods outside the replicated state.
@@ -70,11 +73,18 @@ fn has_global_method(server: &LocalServer, name: &str) -> bool {
     server.state().acl_auth_method(name).is_some_and(|method| method.makes_global_tokens())
 }
 
-/// Replicates a validated change and returns a state that includes it.
-async fn change_acls(server: &LocalServer, command: AclCommand) -> Result<Arc<State>, Error> {
+/// Replicates a validated change and returns a state that includes it. A repeat of the request gets the `note`.
+async fn change_acls(server: &LocalServer, command: AclCommand, note: impl Serialize) -> Result<Arc<State>, Error> {
     // The endpoint has already authorized the caller. Logins need no permission to create a token.
-    server.write(Command::Acl(command), &acl::AllowAll).await?;
+    let committed = server.commit(Command::Acl(command), &note, &acl::AllowAll);
+    committed.await?;
     Ok(server.state())
+}
+
+/// The object whose ID is the note of an earlier attempt. The receipt has no copy, which would outlive a deleted secret.
+fn stored<T: Clone>(first: &Recalled, find: impl FnOnce(&str) -> Option<Arc<T>>) -> Result<T, Error> {
+    let found = find(&decode::<String>(&first.note)?).map(Arc::unwrap_or_clone);
+    found.ok_or_else(|| state::Error::failed("the object was deleted right after it was written").into())
 }
 
 pub(crate) fn fresh_id() -> String {

@@ -7,11 +7,12 @@ use acl::{AllowAll, Authorizer, Secret};
 use serde::{Deserialize, Serialize};
 use server::wall_clock;
 use state::acl::{AuthMethod, OIDC_KEY, Token};
+use state::receipt::Recalled;
 use state::system_metadata::SystemMetadataRequest;
-use state::{Command, Level, ReadSet};
+use state::{Command, Level, ReadSet, State};
 
 use super::login::{grant, method_named};
-use super::{AuthMethods, has_global_method, permit_acls};
+use super::{AuthMethods, has_global_method, permit_acls, stored};
 use crate::route::endpoint::Endpoint;
 use crate::rpc::audit::Object;
 use crate::tokens::auth_method::{Binding, OIDC};
@@ -98,7 +99,7 @@ pub struct OidcLogin {
 }
 
 impl Endpoint for OidcLogin {
-    const SPEC: MethodSpec = MethodSpec::write("ACL.OIDCLogin", Level::HISTORY)
+    const SPEC: MethodSpec = MethodSpec::once("ACL.OIDCLogin", Level::HISTORY)
         .only_in_curule("an OIDC login")
         .timed("curule.acl.oidc.login")
         .without_token();
@@ -115,6 +116,10 @@ impl Endpoint for OidcLogin {
 
     fn belongs_to_primary(&self, server: &LocalServer, _may: &dyn Authorizer) -> bool {
         has_global_method(server, &self.auth_method)
+    }
+
+    fn recall(&self, state: &State, first: Recalled) -> Result<Token, Error> {
+        stored(&first, |id| state.acl_token(id))
     }
 
     async fn run(self, methods: &Arc<AuthMethods>, _may: &Arc<dyn Authorizer>) -> Result<Token, Error> {

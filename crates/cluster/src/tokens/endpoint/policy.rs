@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use acl::Authorizer;
 use serde::{Deserialize, Serialize};
-use state::Level;
 use state::acl::{AclCommand, Policy, PolicyBatchDelete, PolicyBatchSet, admit};
+use state::receipt::Recalled;
+use state::{Level, State};
 
-use super::{change_acls, fresh_id, permit_acl_change};
+use super::{change_acls, fresh_id, permit_acl_change, stored};
 use crate::route::endpoint::Endpoint;
 use crate::rpc::audit::Object;
 use crate::{Error, LocalServer, MethodSpec};
@@ -20,7 +21,7 @@ pub struct PolicySet {
 }
 
 impl Endpoint for PolicySet {
-    const SPEC: MethodSpec = MethodSpec::write("ACL.PolicySet", Level::FIRST).timed("consul.acl.policy.upsert");
+    const SPEC: MethodSpec = MethodSpec::once("ACL.PolicySet", Level::FIRST).timed("consul.acl.policy.upsert");
     type Part = LocalServer;
     type Answer = Policy;
 
@@ -32,11 +33,15 @@ impl Endpoint for PolicySet {
         true
     }
 
+    fn recall(&self, state: &State, first: Recalled) -> Result<Policy, Error> {
+        stored(&first, |id| state.acl_policy(id))
+    }
+
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Policy, Error> {
         let state = permit_acl_change(server, &**may)?;
         let policy = admit::policy(&state, self.policy, &fresh_id())?;
         let id = policy.id.clone();
-        let state = change_acls(server, AclCommand::PolicySet(PolicyBatchSet { policies: vec![policy] })).await?;
+        let state = change_acls(server, AclCommand::PolicySet(PolicyBatchSet { policies: vec![policy] }), &id).await?;
         Ok(state.acl_policy(&id).map(Arc::unwrap_or_clone).unwrap_or_default())
     }
 }
@@ -50,7 +55,7 @@ pub struct PolicyDelete {
 }
 
 impl Endpoint for PolicyDelete {
-    const SPEC: MethodSpec = MethodSpec::write("ACL.PolicyDelete", Level::FIRST).timed("consul.acl.policy.delete");
+    const SPEC: MethodSpec = MethodSpec::once("ACL.PolicyDelete", Level::FIRST).timed("consul.acl.policy.delete");
     type Part = LocalServer;
     type Answer = String;
 
@@ -71,7 +76,7 @@ impl Endpoint for PolicyDelete {
         admit::deletable_policy(&state, &self.policy_id)?;
         let name = state.acl_policy(&self.policy_id).map(|policy| policy.name.clone()).unwrap_or_default();
         let policy_ids = vec![self.policy_id];
-        change_acls(server, AclCommand::PolicyDelete(PolicyBatchDelete { policy_ids })).await?;
+        change_acls(server, AclCommand::PolicyDelete(PolicyBatchDelete { policy_ids }), &name).await?;
         Ok(name)
     }
 }

@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use acl::Authorizer;
 use serde::{Deserialize, Serialize};
-use state::Level;
 use state::acl::{AclCommand, Role, RoleBatchDelete, RoleBatchSet, admit};
+use state::receipt::Recalled;
+use state::{Level, State};
 
-use super::{change_acls, fresh_id, permit_acl_change};
+use super::{change_acls, fresh_id, permit_acl_change, stored};
 use crate::route::endpoint::Endpoint;
 use crate::rpc::audit::Object;
 use crate::{Error, LocalServer, MethodSpec};
@@ -20,7 +21,7 @@ pub struct RoleSet {
 }
 
 impl Endpoint for RoleSet {
-    const SPEC: MethodSpec = MethodSpec::write("ACL.RoleSet", Level::FIRST)
+    const SPEC: MethodSpec = MethodSpec::once("ACL.RoleSet", Level::FIRST)
         .with_later_fields(&[([1, 8, 1], &["Role.NodeIdentities"]), ([1, 17, 0], &["Role.TemplatedPolicies"])])
         .timed("consul.acl.role.upsert");
     type Part = LocalServer;
@@ -34,12 +35,16 @@ impl Endpoint for RoleSet {
         true
     }
 
+    fn recall(&self, state: &State, first: Recalled) -> Result<Role, Error> {
+        stored(&first, |id| state.acl_role(id))
+    }
+
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Role, Error> {
         let state = permit_acl_change(server, &**may)?;
         let role = admit::role(&state, self.role, &fresh_id())?;
         let id = role.id.clone();
         let batch = RoleBatchSet { roles: vec![role], ..RoleBatchSet::default() };
-        let state = change_acls(server, AclCommand::RoleSet(batch)).await?;
+        let state = change_acls(server, AclCommand::RoleSet(batch), &id).await?;
         Ok(state.acl_role(&id).map(Arc::unwrap_or_clone).unwrap_or_default())
     }
 }
@@ -53,7 +58,7 @@ pub struct RoleDelete {
 }
 
 impl Endpoint for RoleDelete {
-    const SPEC: MethodSpec = MethodSpec::write("ACL.RoleDelete", Level::FIRST).timed("consul.acl.role.delete");
+    const SPEC: MethodSpec = MethodSpec::once("ACL.RoleDelete", Level::FIRST).timed("consul.acl.role.delete");
     type Part = LocalServer;
     type Answer = String;
 
@@ -73,7 +78,7 @@ impl Endpoint for RoleDelete {
         let state = permit_acl_change(server, &**may)?;
         admit::deletable_role(&state, &self.role_id)?;
         let name = state.acl_role(&self.role_id).map(|role| role.name.clone()).unwrap_or_default();
-        change_acls(server, AclCommand::RoleDelete(RoleBatchDelete { role_ids: vec![self.role_id] })).await?;
+        change_acls(server, AclCommand::RoleDelete(RoleBatchDelete { role_ids: vec![self.role_id] }), &name).await?;
         Ok(name)
     }
 }

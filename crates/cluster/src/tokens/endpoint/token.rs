@@ -9,9 +9,10 @@ use server::wall_clock;
 use state::acl::admit::{FreshIds, Lifetimes, Origin};
 use state::acl::{AclCommand, Token, TokenBatchDelete, TokenBatchSet, admit};
 use state::member::MemberCommand;
-use state::{Command, Level};
+use state::receipt::Recalled;
+use state::{Command, Level, State};
 
-use super::{change_acls, fresh_id, is_local_token, permit_acl_change};
+use super::{change_acls, fresh_id, is_local_token, permit_acl_change, stored};
 use crate::route::endpoint::Endpoint;
 use crate::rpc::audit::Object;
 use crate::{Error, LocalServer, MethodSpec, RateClass};
@@ -27,7 +28,7 @@ pub struct TokenSet {
 }
 
 impl Endpoint for TokenSet {
-    const SPEC: MethodSpec = MethodSpec::write("ACL.TokenSet", Level::FIRST)
+    const SPEC: MethodSpec = MethodSpec::once("ACL.TokenSet", Level::FIRST)
         .with_later_fields(&[([1, 8, 1], &["ACLToken.NodeIdentities"]), ([1, 17, 0], &["ACLToken.TemplatedPolicies"])])
         .timed("consul.acl.token.upsert");
     type Part = LocalServer;
@@ -43,6 +44,10 @@ impl Endpoint for TokenSet {
 
     fn belongs_to_primary(&self, _server: &LocalServer, _may: &dyn Authorizer) -> bool {
         !self.acl_token.local
+    }
+
+    fn recall(&self, state: &State, first: Recalled) -> Result<Token, Error> {
+        stored(&first, |id| state.acl_token(id))
     }
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Token, Error> {
@@ -79,7 +84,7 @@ pub struct TokenClone {
 impl Endpoint for TokenClone {
     /// Compat: Consul counts it as a read.
     const SPEC: MethodSpec =
-        MethodSpec::write("ACL.TokenClone", Level::FIRST).timed("consul.acl.token.clone").counted_as(RateClass::Read);
+        MethodSpec::once("ACL.TokenClone", Level::FIRST).timed("consul.acl.token.clone").counted_as(RateClass::Read);
     type Part = LocalServer;
     type Answer = Token;
 
@@ -93,6 +98,10 @@ impl Endpoint for TokenClone {
 
     fn belongs_to_primary(&self, server: &LocalServer, _may: &dyn Authorizer) -> bool {
         !is_local_token(server, &self.acl_token.accessor_id)
+    }
+
+    fn recall(&self, state: &State, first: Recalled) -> Result<Token, Error> {
+        stored(&first, |id| state.acl_token(id))
     }
 
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Token, Error> {
@@ -114,7 +123,7 @@ pub struct TokenDelete {
 }
 
 impl Endpoint for TokenDelete {
-    const SPEC: MethodSpec = MethodSpec::write("ACL.TokenDelete", Level::FIRST).timed("consul.acl.token.delete");
+    const SPEC: MethodSpec = MethodSpec::once("ACL.TokenDelete", Level::FIRST).timed("consul.acl.token.delete");
     type Part = LocalServer;
     type Answer = String;
 
@@ -134,7 +143,7 @@ impl Endpoint for TokenDelete {
 
         // Both are proposed before either is awaited, so they share a round of Raft. If the second one is lost, the leader
         // makes a token from the member's invitation.
-        let deleted = server.write(Command::Acl(delete), &AllowAll);
+        let deleted = server.commit(Command::Acl(delete), &self.token_id, &AllowAll);
         let reissue = successor.map(|tokens| Command::Member(MemberCommand::Reissue(vec![tokens])));
         let reissued = OptionFuture::from(reissue.map(|command| server.write(command, &AllowAll)));
 
@@ -168,7 +177,7 @@ pub(super) async fn store(server: &LocalServer, token: Token, origin: Origin) ->
         prohibit_unprivileged: by_login,
         ..TokenBatchSet::default()
     };
-    let state = change_acls(server, AclCommand::TokenSet(batch)).await?;
+    let state = change_acls(server, AclCommand::TokenSet(batch), &accessor).await?;
     let stored = state.acl_token(&accessor).map(Arc::unwrap_or_clone);
     stored.ok_or_else(|| state::Error::failed("Failed to retrieve the token after insertion").into())
 }

@@ -34,6 +34,7 @@ mod partition;
 pub(crate) mod peering;
 mod pool;
 mod read_history;
+mod receipts;
 mod reinstalled;
 mod rejoining;
 mod repairs;

@@ -13,7 +13,7 @@ use crate::netns::in_own_network;
 
 /// With this, a call that waits for a server does not end, and its test fails.
 const NO_HURRY: &str = r#"performance { rpc_hold_timeout = "1h" }"#;
-const SERVFAIL: u8 = 2;
+pub(crate) const SERVFAIL: u8 = 2;
 const CACHED_DNS: &str = "dns_config { use_cache = true }";
 
 /// A server that has the same ports after each start.
@@ -235,7 +235,7 @@ fn writes_outlast_a_pause_of_the_only_server() {
 
     let put = |key| client.put(format!("/v1/kv/{key}"), "v").patience(3 * WAIT_TIMEOUT).expect(200, "true");
     std::thread::scope(|scope| {
-        // The first one is sent. The second one waits for a ping, which times out after 10 s.
+        // Gossip gives the server up meanwhile.
         scope.spawn(|| put("first"));
         std::thread::sleep(Duration::from_secs(1));
         scope.spawn(|| put("second"));
@@ -256,7 +256,7 @@ fn a_write_of_the_agent_does_not_reset_the_connection_to_the_only_server() {
         client.put("/v1/agent/check/pass/a", "").status(200);
         wait_until("gossip gives the server up", || has_lost_servers(&client));
 
-        // The request has waited 7 s for the catalog. A write at a lost server is given up after 11 s.
+        // The request has waited 7 s for the catalog.
         std::thread::sleep(Duration::from_secs(6));
         server.signal(Signal::SIGCONT);
         assert_eq!(read.join().expect("it was answered"), 200);

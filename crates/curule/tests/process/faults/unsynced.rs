@@ -6,6 +6,7 @@ use conformance::{Agent, json};
 use nix::sys::signal::Signal;
 
 use crate::clusters::cluster_acl::{ACL, ROOT, token};
+use crate::faults::servers_away::SERVFAIL;
 use crate::faults::upkeep::{Server, three_with};
 use crate::fixture::{Fixture, Member, settle, this};
 use crate::harness::{Home, WAIT_TIMEOUT, wait_until, wait_within};
@@ -117,7 +118,7 @@ fn client_of_follower(node: &Node, servers: &[Server]) -> (Member, usize) {
 }
 
 #[test]
-fn a_read_leaves_a_server_whose_rpc_port_is_silent() {
+fn calls_leave_a_server_whose_rpc_port_is_silent() {
     in_own_network(|net| {
         let servers = three_with(net, PATIENT);
         let node = net.node(4);
@@ -126,7 +127,10 @@ fn a_read_leaves_a_server_whose_rpc_port_is_silent() {
 
         let blocked = servers[server_in_use(&node, &client)].node.address();
         node.block_rpc(&blocked.to_string());
-        client.get("/v1/kv/a?raw").expect(200, "1");
+        std::thread::scope(|scope| {
+            scope.spawn(|| client.put("/v1/kv/b?cas=0", "v").expect(200, "true"));
+            client.get("/v1/kv/a?raw").expect(200, "1");
+        });
     });
 }
 
@@ -142,6 +146,7 @@ fn a_read_waits_for_only_one_of_several_blocked_ports() {
 
         // Three connections that time out would take longer than this call waits.
         client.get("/v1/kv/a").status(500).contains("does not answer");
+        assert_eq!(client.dig("unseen.service.consul", "A").ask().code, SERVFAIL);
     });
 }
 
@@ -176,7 +181,7 @@ fn a_write_outlasts_a_short_block_of_all_ports() {
         std::thread::scope(|scope| {
             scope.spawn(|| client.put("/v1/kv/a", "2").expect(200, "true"));
 
-            // The kernel repeats the write after 7 s and 13 s. At a silent server, it would be given up after 11 s.
+            // The kernel repeats the write after 7 s and 13 s.
             std::thread::sleep(Duration::from_millis(7500));
             node.unblock_rpc();
         });
@@ -264,7 +269,7 @@ fn a_follower_forwards_new_writes_as_soon_as_a_block_has_ended() {
         std::thread::scope(|scope| {
             scope.spawn(|| follower.process.put("/v1/kv/old", "v").patience(2 * WAIT_TIMEOUT).send());
 
-            // The kernel repeats the old write after 13 s and 27 s. A new one waits for 10 s at most.
+            // The kernel repeats the old write after 13 s and 27 s.
             std::thread::sleep(Duration::from_millis(14_500));
             follower.node.unblock_rpc();
             follower.process.put("/v1/kv/new", "v").expect(200, "true");
@@ -303,30 +308,6 @@ fn a_read_does_not_wait_for_old_connections_after_a_block() {
 }
 
 #[test]
-fn a_write_is_not_sent_to_a_server_that_is_known_to_be_silent() {
-    in_own_network(|net| {
-        let servers = three_with(net, PATIENT);
-        let node = net.node(4);
-        let (_home, client) = client_on(&node, &servers);
-        let blocked = servers[server_in_use(&node, &client)].node.address();
-        let unacknowledged = || {
-            let sockets = node.run(&format!("ss -Htn state established dst {blocked}:8300"));
-            sockets.lines().filter_map(|line| line.split_whitespace().nth(1)?.parse::<usize>().ok()).sum::<usize>()
-        };
-
-        node.block_rpc(&blocked.to_string());
-        std::thread::scope(|scope| {
-            scope.spawn(|| client.put("/v1/kv/first", "x".repeat(500)).patience(3 * WAIT_TIMEOUT).send());
-            wait_until("the first write is under way", || unacknowledged() > 500);
-
-            // The agent doubts the server after 0.3 s of silence, and leaves it after 2 s.
-            std::thread::sleep(Duration::from_millis(400));
-            client.put("/v1/kv/second", "v").expect(200, "true");
-        });
-    });
-}
-
-#[test]
 fn failing_instances_leave_discovery_although_the_rpc_port_is_blocked() {
     in_own_network(|net| {
         let (servers, node, (_home, client)) = with_instances(net);
@@ -357,7 +338,6 @@ fn a_held_result_does_not_undo_the_report_of_a_recovery() {
             server.put_json("/v1/session/create", &session).status(200);
         }
 
-        // The first result is written to the connection. The second one waits for a ping.
         node.block_rpc("10.7.0.0/24");
         order(&client, "check/fail/service:1");
         order(&client, "check/fail/service:2");
@@ -473,7 +453,7 @@ fn an_overtaken_result_ends_no_session() {
 }
 
 #[test]
-fn a_write_waits_for_a_frozen_follower_although_the_leader_changes() {
+fn a_write_outlasts_a_frozen_follower_and_a_change_of_the_leader() {
     in_own_network(|net| {
         let servers = three_with(net, PATIENT);
         let node = net.node(4);
@@ -488,8 +468,6 @@ fn a_write_waits_for_a_frozen_follower_although_the_leader_changes() {
             make_leader(&next.process);
             wait_until("the client hears of the election", || elections_heard(&home) > before);
 
-            // A write at a former leader is given up after 0.7 s.
-            std::thread::sleep(Duration::from_millis(1500));
             servers[used].process.signal(Signal::SIGCONT);
         });
     });
@@ -516,29 +494,6 @@ fn a_wiped_server_that_leads_alone_gets_no_write() {
 
         wait_until("the client writes", || client.put("/v1/kv/order", "1").send().code == 200);
         stray.get("/v1/kv/order").status(404);
-    });
-}
-
-#[test]
-fn a_write_waits_for_a_frozen_follower_that_has_just_handed_over() {
-    in_own_network(|net| {
-        let servers = three_with(net, PATIENT);
-        let node = net.node(4);
-        let ((home, client), used) = client_of_follower(&node, &servers);
-        for next in [used, (used + 1) % 3] {
-            let before = elections_heard(&home);
-            make_leader(&servers[next].process);
-            wait_until("the client hears of the election", || elections_heard(&home) > before);
-        }
-
-        // The agent asks its server for the leader after each election.
-        std::thread::sleep(Duration::from_secs(1));
-        servers[used].process.signal(Signal::SIGSTOP);
-        std::thread::scope(|scope| {
-            scope.spawn(|| client.put("/v1/kv/a", "v").expect(200, "true"));
-            std::thread::sleep(Duration::from_millis(1500));
-            servers[used].process.signal(Signal::SIGCONT);
-        });
     });
 }
 

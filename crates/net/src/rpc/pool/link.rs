@@ -236,7 +236,7 @@ impl Drop for Lease {
         state.used = Instant::now();
         let Some(Conversation { mut stream, inbox, calls, sent, at }) = self.conversation.take() else { return };
 
-        let is_withdrawn = self.write.is_some()
+        let is_withdrawn = self.write == Some(WriteKind::Resent)
             && at == StreamState::AwaitingResponse
             && sent.elapsed().min(self.link.pulse.silence()) >= WITHDRAWAL_SILENCE;
         if is_withdrawn && state.writes[WriteKind::Single as usize] == 0 {

@@ -13,7 +13,7 @@ async fn write(pool: &Pool, address: SocketAddr, kind: WriteKind) -> Write {
     let sent = pool.track_sending(kind);
     let call = tokio::spawn(async move { pool.call(address, "Test.Echo", body("write"), TIMEOUT).await });
 
-    eventually(|| sent.may_have_happened()).await;
+    eventually(|| sent.bytes().is_some()).await;
     call
 }
 
@@ -28,19 +28,6 @@ async fn ending(listener: &TcpListener) -> Result<(), ErrorKind> {
     let (mut connection, _) = listener.accept().await.unwrap();
     let read = timeout(TIMEOUT / 2, connection.read_to_end(&mut Vec::new())).await.expect("it has not ended");
     read.map(drop).map_err(|error| error.kind())
-}
-
-#[tokio::test]
-async fn a_silent_session_is_reset_when_its_last_write_is_withdrawn() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap();
-    let pool = pool();
-    let first = write(&pool, address, WriteKind::Single).await;
-    let second = write(&pool, address, WriteKind::Single).await;
-
-    give_up(first).await;
-    give_up(second).await;
-    assert_eq!(ending(&listener).await, Err(ErrorKind::ConnectionReset));
 }
 
 #[tokio::test]

@@ -100,7 +100,7 @@ impl World {
             Ok(Outcome::Txn(response)) => response.errors.is_none(),
             Ok(Outcome::Done | Outcome::Created(_) | Outcome::RolledBack(_)) => true,
             Err(Error::Lost | Error::Fatal(_)) => return self.lost(ticket),
-            Err(_) => return self.refused(ticket),
+            Ok(Outcome::Skipped(_)) | Err(_) => return self.refused(ticket),
         };
         let (client, Some(pending)) = (ticket.client, self.redeem(ticket)) else { return };
         self.note(Counter::Answered, [client as u64, u64::from(done)]);

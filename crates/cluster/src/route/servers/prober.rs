@@ -1,0 +1,116 @@
+//! Sends the probes that a [`Detector`](super::Detector) asks for, and gives it the replies.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use net::rpc::{CallError, Port};
+use tokio::time::{sleep, timeout};
+use wire::msgpack;
+
+use super::strays::{PeersQuestion, peers_of};
+use super::{Effect, Probe, Reply, Servers};
+use crate::Error;
+use crate::route::endpoint::Endpoint as _;
+use crate::route::index::LeaderIndex;
+use crate::rpc::{self, RpcClient};
+
+/// Just under the timeout for connecting. A frozen process accepts no connection, so short probes would fill its port's queue.
+pub const PROBE_TIMEOUT: Duration = Duration::from_secs(9);
+/// One packet may get lost.
+pub const PORT_TIMEOUT: Duration = Duration::from_millis(1500);
+pub const FORWARD_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(crate) struct Prober {
+    pub servers: Servers,
+    pub client: RpcClient,
+    /// The address of this server, if it probes its peers.
+    pub own_address: Option<String>,
+}
+
+impl Prober {
+    pub(crate) async fn run(self) -> Infallible {
+        let Prober { servers, client, .. } = &self;
+        let heard_at = |server| client.pool.heard_at(server).map(|at| at - servers.0.created);
+        let mut running = FuturesUnordered::new();
+
+        loop {
+            let next_tick = servers.update(|detector, now| {
+                let tick = detector.tick(now, heard_at);
+                for effect in tick.effects {
+                    match effect {
+                        Effect::Send(server, probe) => running.push(self.send(server, probe)),
+                        // The calls that wake up must find the old connection gone.
+                        Effect::Reconnect(server) => client.pool.forget(server),
+                        Effect::Suspect(address) => {
+                            tracing::info!(target: "agent", %address, "the server in use does not answer; trying another");
+                        }
+                    }
+                }
+                tick.next
+            });
+
+            tokio::select! {
+                biased;
+                Some((server, reply)) = running.next() => {
+                    servers.update(|detector, now| detector.take_reply(server, reply, now));
+                }
+                () = servers.0.has_input.notified() => {}
+                () = servers.sleep_until(next_tick) => {}
+            }
+        }
+    }
+
+    async fn send(&self, server: SocketAddr, probe: Probe) -> (SocketAddr, Reply) {
+        let pool = &self.client.pool;
+        let reply = match probe {
+            Probe::Ping => timeout(PROBE_TIMEOUT, self.ping(server)).await.unwrap_or(Reply::PingTimedOut),
+            Probe::Forward => Reply::Forward { has_answer: self.forwards(server).await },
+            Probe::Port => Reply::Port { is_open: pool.port_of(server, PORT_TIMEOUT).await == Port::Open },
+            Probe::NewConnection => {
+                let separate = RpcClient { pool: pool.separate(), ..self.client.clone() };
+                Reply::NewConnection { has_answer: separate.probe(server, &rpc::PING, PROBE_TIMEOUT).await.is_some() }
+            }
+        };
+        (server, reply)
+    }
+
+    async fn ping(&self, server: SocketAddr) -> Reply {
+        let leader = match self.client.try_probe(server, &rpc::LEADER, 2 * PROBE_TIMEOUT).await {
+            Ok(answer) => msgpack::from_slice::<String>(&answer).ok().and_then(|leader| leader.parse().ok()),
+            Err(CallError::Remote(_)) => None,
+            Err(_) => return Reply::PingRefused,
+        };
+
+        // A peer that leads must be on our side, and list us.
+        if let Some(own_address) = &self.own_address
+            && leader == Some(server)
+        {
+            let question = PeersQuestion { side: self.servers.expected().side };
+            let peers = peers_of(&self.client, server, question, PROBE_TIMEOUT).await.unwrap_or_default();
+            return Reply::Pong { leader: peers.contains(own_address).then_some(server) };
+        }
+        Reply::Pong { leader }
+    }
+
+    /// The call has failed if a later ping overtakes it. On a slow link, both are late.
+    async fn forwards(&self, server: SocketAddr) -> bool {
+        if self.client.versions.runs_consul(server) {
+            return true;
+        }
+
+        let overtaking = async {
+            sleep(FORWARD_TIMEOUT).await;
+            self.client.probe(server, &rpc::PING, FORWARD_TIMEOUT).await
+        };
+        tokio::select! {
+            biased;
+            answer = self.client.try_probe(server, &LeaderIndex::SPEC, PROBE_TIMEOUT) => {
+                answer.map_err(Error::from) != Err(Error::NoLeader)
+            }
+            pong = overtaking => pong.is_none(),
+        }
+    }
+}
