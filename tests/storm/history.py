@@ -293,6 +293,26 @@ class Wait(Event):
 
 
 @dataclass(frozen=True)
+class Requested(Event):
+    """A request whose client has waited for the answer."""
+
+    what: str
+
+
+@dataclass(frozen=True)
+class Created(Event):
+    """The answer to the only `?cas=0` of this key."""
+
+    key: str
+    is_new: bool
+
+
+@dataclass(frozen=True)
+class Excused(Event):
+    """Requests may fail until the next recovery: at this agent, or at all if the call names none."""
+
+
+@dataclass(frozen=True)
 class Recovered(Event):
     """At the end of the call, every agent had all writes from before its start."""
 

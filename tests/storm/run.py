@@ -19,7 +19,7 @@ from cluster import Cluster, Overdue
 from faults import FAULTS
 from faults.fault import Target
 from harness import logs
-from history import Call, Crash, OldRelease, now, say
+from history import Call, Crash, Excused, OldRelease, now, say
 from load.permanent import find_everywhere
 from recovery import await_recovery, hides
 from schedule import Schedule, Step
@@ -55,6 +55,9 @@ def perform(cluster: Cluster, is_alone: bool, step: Step) -> None:
     if fault.prevents_start:
         for agent in fault.agents:
             agent.allow_failed_starts()
+    has_receipts = all(agent.binary == cluster.binary for agent in cluster.agents)
+    for name in fault.excused if is_alone and has_receipts else [""]:
+        cluster.history.add(Excused(Call(now(), now(), name)))
     fault.announce()
     fault.start()
     time.sleep(step.seconds)
@@ -122,6 +125,9 @@ def found(cluster: Cluster, founding_kill: float | None) -> None:
 def run(seed: int, schedule: Schedule, home: Path, binary: Path, old: Path | None) -> list[str]:
     """Returns the violations. It needs namespaces of its own, and leaves processes and mounts behind in them."""
     cluster = Cluster(schedule.shape, home, binary, old)
+    if schedule.is_mixed:
+        for agent in cluster.clients + cluster.servers[-1:]:
+            agent.binary = binary
     clients = load.Load(cluster, random.Random(seed))
     if old:
         cluster.history.add(OldRelease(Call(now(), now())))

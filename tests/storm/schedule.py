@@ -45,6 +45,12 @@ class Schedule:
     # The first server is killed this many seconds after the servers were started.
     founding_kill: float | None
     episodes: list[list[Step]]
+    # Of an earlier release, there are only servers. One server and the client agents are upgraded from the start.
+    is_mixed: bool = False
+
+    def mixed(self) -> "Schedule":
+        """Moves the upgrade to the end."""
+        return replace(self, episodes=self.episodes[1:] + self.episodes[:1], is_mixed=True)
 
     @property
     def needs_images(self) -> bool:

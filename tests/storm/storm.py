@@ -48,6 +48,7 @@ def parse() -> argparse.Namespace:
     add("--parallel", type=int, default=1, help="how many runs there are at a time (default: 1)")
     add("--binary", type=program, default="target/debug/curule", help="the binary under test (default: a debug build)")
     add("--old", type=program, help="a binary of an earlier release: each run begins with an upgrade from it")
+    add("--mixed", action="store_true", help="with --old: most servers keep that binary until the last episode")
     add("--faults", type=fault_list, help="only some of these, with commas: " + " ".join(FAULTS))
     add("--managed", action="store_true", help="`curule cluster` sets the cluster up; certificates last a minute")
     add("--each", action="store_true", help="one short run for each kind of fault, without other faults")
@@ -60,13 +61,15 @@ def parse() -> argparse.Namespace:
         parser.error("--seeds, --seconds and --parallel must allow at least one run")
     possible = MANAGED if options.managed else list(FAULTS) if options.each else BY_HAND
     options.has_own_faults = options.faults is not None or options.each
-    options.faults = options.faults or possible
+    options.faults = options.faults or [kind for kind in possible if options.each or FAULTS[kind].is_in_mix]
     if impossible := set(options.faults) - set(possible):
         parser.error(
             f"{'with' if options.managed else 'without'} --managed, there is no {', '.join(sorted(impossible))}"
         )
     if options.managed and options.old:
         parser.error("earlier releases have no managed clusters, so --managed takes no --old")
+    if options.mixed and not options.old:
+        parser.error("--mixed needs --old")
     if options.each and options.old:
         parser.error("--each has no upgrade, so it takes no --old")
     for binary in (options.binary, options.old):
@@ -85,6 +88,8 @@ def schedule_of(options: argparse.Namespace, seed: int) -> Schedule:
         schedule = single(seed, options.faults[0])
     else:
         schedule = plan(seed, options.seconds, options.faults, options.old is not None)
+    if options.mixed:
+        schedule = schedule.mixed()
     return replace(schedule, shape=replace(schedule.shape, is_managed=True)) if options.managed else schedule
 
 
@@ -94,6 +99,8 @@ def flags_of(options: argparse.Namespace, seed: int) -> list[str]:
         flags.append("--each")
     if options.old:
         flags.append(f"--old={options.old}")
+    if options.mixed:
+        flags.append("--mixed")
     if options.managed:
         flags.append("--managed")
     if options.has_own_faults:

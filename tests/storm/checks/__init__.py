@@ -1,4 +1,4 @@
-"""Each check reads a history, and yields its verdicts. A request with an unknown outcome is never a violation."""
+"""Each check reads a history, and yields its verdicts. Only `served` rejects a request with an unknown outcome."""
 
 from checks import (
     audit,
@@ -13,6 +13,7 @@ from checks import (
     locks,
     lookups,
     restores,
+    served,
     stale,
     waits,
     watches,
@@ -25,6 +26,7 @@ CHECKS: tuple[Check, ...] = (
     waits,
     bounds,
     restores,
+    served,
     stale,
     watches,
     locks,

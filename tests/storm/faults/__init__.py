@@ -7,6 +7,7 @@ from faults.fault import Fault
 from faults.majority import CorrectedPeers, LostMajority
 from faults.members import Expel, Joins, Rotate
 from faults.membership import Move, Replace, Shrink
+from faults.messages import DoubledMessages
 from faults.network import Loss, Partition, PowerCut
 from faults.process import BlockedLog, ClockJump, Kill, Pause, Reload, Upgrade
 from faults.restore import InterruptedRestore, WholeRestore
@@ -18,7 +19,7 @@ from faults.targets import HangingTargets, SilentZone
 _ALL: list[type[Fault]] = [
     *(Joins, Rotate, Expel),
     *(Kill, Pause, Upgrade, Reload, BlockedLog, ClockJump),
-    *(Partition, Loss, PowerCut),
+    *(Partition, Loss, PowerCut, DoubledMessages),
     *(SlowDisk, HungDisk, FailingDisk, FullDisk, LargeWrites),
     *(LostData, DamagedData, OldData),
     *(WholeRestore, InterruptedRestore, LostMajority),

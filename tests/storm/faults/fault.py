@@ -29,6 +29,8 @@ class Fault:
     is_operation: ClassVar[bool] = False
     # It gets in the way of health checks or their results. The schedule puts these between the others too.
     is_about_health: ClassVar[bool] = False
+    # Without it, only `--faults` and `--each` choose the fault.
+    is_in_mix: ClassVar[bool] = True
     # It needs a cluster of `curule cluster init`.
     needs_managed: ClassVar[bool] = False
     # Faults of one family do not meet in an episode.
@@ -67,6 +69,16 @@ class Fault:
         if self.stops_agents:
             for agent in self.agents:
                 self.cluster.history.add(Stopped(Call(now(), now(), agent.name)))
+
+    @property
+    def excused(self) -> list[str]:
+        """The agents at which requests may fail while this is the only fault. An empty name stands for all."""
+        return [agent.name for agent in self.agents] if self.isolates and self.spares_majority else [""]
+
+    @property
+    def isolates(self) -> bool:
+        """Whether the other agents only lose these ones."""
+        return False
 
     @property
     def stops_agents(self) -> bool:

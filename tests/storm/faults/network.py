@@ -56,6 +56,10 @@ class Partition(Firewall):
     targets = (*MINORITY, "servers", "client")
     variants = ("both-ways", "outgoing", "incoming", "one-link", "rpc-port")
 
+    @property
+    def isolates(self) -> bool:
+        return self.variant == "both-ways"
+
     def matches(self) -> list[str]:
         outgoing, incoming = super().matches()
         peer = [self.rng.choice([agent for agent in self.others if agent.is_server] or self.others)]
@@ -99,6 +103,7 @@ class PowerCut(Firewall):
     name = "power-cut"
     targets = (*MINORITY, "client")
     silences = True
+    isolates = True
 
     def start(self) -> None:
         super().start()

@@ -14,6 +14,7 @@ class Kill(Fault):
     name = "kill"
     targets = (*MINORITY, "servers", "client", "agents")
     silences = True
+    isolates = True
 
     def start(self) -> None:
         self.lookups = KnownService.prepare(self.cluster) if self.agents == self.cluster.servers else None
@@ -44,6 +45,7 @@ class Pause(Fault):
     name = "pause"
     targets = (*MINORITY, "servers", "client")
     silences = True
+    isolates = True
 
     def start(self) -> None:
         for agent in self.agents:

@@ -10,6 +10,7 @@ from load.external import STEADY_PORT, ExternalHeartbeats, SteadyInstances, exte
 from load.keys import Backups, ExpiringKeys, Pairs, Registers, Watcher
 from load.ledger import Ledger
 from load.locks import Locker, UndoneLocks
+from load.patient import PatientClient
 from load.permanent import PERMANENT_ADDRESS, PermanentLookups
 from load.services import AgentInstances, CatalogInstances, catalog_entry
 from load.tokens import POLICY, ExpiringTokens, Tokens
@@ -39,6 +40,7 @@ class Load:
         self.dead: set[str] = set()
         kinds: list[type[Worker]] = [Registers, Registers, Registers, Watcher, Pairs, ExpiringKeys, Backups]
         kinds += [Locker, Locker, CatalogInstances, Tokens, ExpiringTokens, Ledger, PermanentLookups]
+        kinds += [PatientClient, PatientClient]
         # Earlier releases roll locks back, and do not reopen the audit log.
         kinds += (
             [UndoneLocks, AuditedRequests] if all(agent.binary == cluster.binary for agent in cluster.agents) else []
