@@ -150,7 +150,7 @@ impl World {
             Some(leader) if leader == agent => Leader::This,
             Some(leader) => Leader::Other(address(leader)),
         };
-        look(View::Server { leads: leader == Leader::This, leader, has_left: false })
+        look(View::Server { leads: leader == Leader::This, leader, detour: None, has_left: false })
     }
 
     /// The loop of one agent.

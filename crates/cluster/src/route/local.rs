@@ -23,7 +23,7 @@ use super::federation::{Federation, FederationSettings, Resolver};
 use super::receipt::leader::{is_named, recalled};
 use super::receipt::origin::Writes;
 use super::relay;
-use super::router::{Leader, View};
+use super::router::{KnownServer, Leader, View};
 use super::servers::{Expected, Prober, Scope};
 use crate::rpc::audit::{self, Object};
 use crate::rpc::fence::{Fence, Stamp};
@@ -147,6 +147,18 @@ impl LocalServer {
         Expected { servers, side }
     }
 
+    /// Tells the detector of the other servers. Returns `false` if they are of no use for finding the leader.
+    pub(super) fn list_peers(&self) -> bool {
+        let Expected { mut servers, side } = self.expected();
+        let is_of_use = side.is_some() && self.stage().is_none();
+        servers.retain(|peer| is_of_use && peer.to_string() != self.config().address);
+
+        let peers = &self.parts.peers;
+        peers.expect_side(side);
+        peers.follow(servers.into_iter().map(|peer| KnownServer::new(peer.to_string(), peer, true)).collect());
+        is_of_use
+    }
+
     pub(crate) fn view(&self) -> View<'static> {
         // A server that is expelled or left out gives all calls back at once.
         if self.withholds_state() || !self.has_caught_up() && self.position().borrow().identity.is_left_out {
@@ -161,8 +173,14 @@ impl LocalServer {
             Some(Some(leader)) => self.address_of(&leader).parse().map_or(Leader::Unknown, Leader::Other),
             Some(None) => self.parts.peers.addresses(|peer| peer.leads).pop().map_or(Leader::Unknown, Leader::Other),
         };
+        let detour = match leader {
+            Leader::This => None,
+            Leader::Unknown => self.parts.peers.detector().detour(None),
+            Leader::Other(address) => self.parts.peers.detector().detour(Some(address)),
+        };
+
         let has_left = self.parts.has_left.load(Ordering::Relaxed);
-        View::Server { leads, leader, has_left }
+        View::Server { leads, leader, detour, has_left }
     }
 
     /// Refuses a write that a newer one of its agent has overtaken. Propose the write without waiting after this.

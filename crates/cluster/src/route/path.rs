@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::call::Request;
 use super::handle::Role;
 use super::router::{Loss, Router, View};
-use super::servers::{Datacenter, Detector, Expected, Verdict, Vetting, Waiting};
+use super::servers::{Datacenter, Detector, Verdict, Vetting, Waiting};
 use crate::rpc::{PING, RpcClient};
 use crate::{Error, LocalServer, Route, Servers};
 
@@ -160,12 +160,8 @@ impl Path<'_> {
     pub(super) async fn wait(&self, pause: Duration) {
         let Path::Server(server) = self else { return sleep(pause).await };
         let peers = &server.parts.peers;
-        if server.leader().is_none()
-            && server.stage().is_none()
-            && let Expected { servers, side: side @ Some(_) } = server.expected()
-        {
-            peers.expect_side(side);
-            peers.seek_leader(servers.into_iter().filter(|peer| peer.to_string() != server.config().address));
+        if server.leader().is_none() && server.list_peers() {
+            peers.tell(Detector::seek_leader);
         }
 
         let before = server.view();

@@ -55,8 +55,9 @@ pub enum Patience {
 /// What this agent knows about the servers that could answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum View<'a> {
-    /// This agent is one of them. It `leads` once it has caught up after its election.
-    Server { leads: bool, leader: Leader, has_left: bool },
+    /// This agent is one of them. It `leads` once it has caught up after its election. If it cannot reach the leader, a
+    /// peer may be a `detour`. Forwarded calls do not take that, so that none goes in a circle.
+    Server { leads: bool, leader: Leader, detour: Option<SocketAddr>, has_left: bool },
     /// This agent was one of them, and is expelled.
     Expelled,
     /// This agent is a client of these servers.
@@ -284,6 +285,7 @@ impl Router {
     #[must_use]
     pub fn is_lost(&self, view: View<'_>, address: SocketAddr) -> bool {
         match view {
+            View::Server { detour: Some(peer), .. } if self.plan.patience != Patience::Forwarded => peer != address,
             View::Server { leader, .. } => leader != Leader::Unknown && leader != Leader::Other(address),
             View::Expelled => false,
             View::Client(servers) | View::Datacenter(servers) => {
@@ -313,6 +315,7 @@ impl Router {
             View::Server { leads: true, .. } => Target::Here,
             // A server that has not caught up passes even a stale read on to the leader.
             View::Server { .. } if !self.plan.needs_leader && !self.tried.contains(&Target::Here) => Target::Here,
+            View::Server { detour: Some(peer), .. } if self.plan.patience != Patience::Forwarded => Target::There(peer),
             View::Server { leader: Leader::Other(address), .. } => Target::There(address),
             View::Server { .. } | View::Expelled => return None,
             View::Client(servers) | View::Datacenter(servers) => {

@@ -33,6 +33,10 @@ struct Probed<'a> {
 impl<'a> Probed<'a> {
     fn new(sending: &'a Sending<'a>, since: Duration) -> Self {
         let Sending { path, router, address, .. } = *sending;
+        if let Path::Server(server) = path {
+            server.list_peers();
+        }
+
         path.servers().tell(|detector, now| detector.begin_waiting(address, router.plan().needs_leader, now));
         Probed { sending, since }
     }

@@ -218,12 +218,12 @@ impl Node {
         ));
     }
 
-    /// Drops what this server sends on the RPC connections that are open now. [`Node::unblock_rpc`] ends it.
-    pub(crate) fn lose_responses(&self) {
+    /// Drops what this server sends on the RPC connections that this caller has open now. [`Node::unblock_rpc`] ends it.
+    pub(crate) fn lose_responses(&self, caller: &Node) {
         let port = self.port();
         run(&format!("tc qdisc add dev {port} clsact"));
 
-        for socket in self.run("ss -Htn state established sport :8300").lines() {
+        for socket in self.run(&format!("ss -Htn state established sport :8300 dst {}", caller.address())).lines() {
             let (_, caller) = socket.trim_end().rsplit_once(':').expect("the peer's port is last");
             run(&format!(
                 "tc filter add dev {port} ingress protocol ip u32 match ip dport {caller} 0xffff \

@@ -39,7 +39,7 @@ fn servers(words: &str) -> Vec<KnownServer> {
 }
 
 fn following(leader: Leader) -> View<'static> {
-    View::Server { leads: false, leader, has_left: false }
+    View::Server { leads: false, leader, detour: None, has_left: false }
 }
 
 fn refused() -> Error {
@@ -126,7 +126,7 @@ fn a_restart_is_waited_for_and_not_for_long() {
 #[test]
 fn a_server_answers_itself_if_it_may() {
     let denied = [Error::other("no")];
-    let leading = View::Server { leads: true, leader: Leader::This, has_left: false };
+    let leading = View::Server { leads: true, leader: Leader::This, detour: None, has_left: false };
     assert_eq!(run(WRITE, leading, &denied).0, "@");
     assert_eq!(run(Plan { needs_leader: false, ..READ }, following(Leader::Other(address('a'))), &denied).0, "@");
     assert_eq!(run(READ, following(Leader::Other(address('a'))), &[refused()]).1, Error::NoLeader);
@@ -134,7 +134,9 @@ fn a_server_answers_itself_if_it_may() {
 
 #[test]
 fn only_the_first_agent_keeps_a_watch_through_a_long_outage() {
-    let outage = |plan, has_left| run(plan, View::Server { leads: false, leader: Leader::Unknown, has_left }, &[]).2;
+    let outage = |plan, has_left| {
+        run(plan, View::Server { leads: false, leader: Leader::Unknown, detour: None, has_left }, &[]).2
+    };
     let forwarded = Plan { patience: Patience::Forwarded, ..WATCH };
     assert!(outage(WATCH, false) > WATCH.blocks);
     assert!(outage(forwarded, false) < HOLD);

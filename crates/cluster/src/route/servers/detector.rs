@@ -107,6 +107,7 @@ struct Health {
     pinged_at: Option<Duration>,
     ping_ended_at: Option<Duration>,
     answered_at: Option<Duration>,
+    leader: Option<SocketAddr>,
     fastest_ping: Option<Duration>,
     /// Whether another probe is under way.
     is_probed: bool,
@@ -131,6 +132,8 @@ pub struct Detector {
     calls_counted_at: Duration,
     /// It becomes the server in use if it answers its ping.
     candidate: Option<SocketAddr>,
+    /// A peer that has passed a call on to its leader, which this server cannot reach.
+    detour: Option<SocketAddr>,
     effects: Vec<Effect>,
     has_news: bool,
 }
@@ -147,6 +150,7 @@ impl Detector {
             seeks_leader_until: Duration::ZERO,
             calls_counted_at: Duration::ZERO,
             candidate: None,
+            detour: None,
             effects: Vec::new(),
             has_news: false,
         }
@@ -161,6 +165,13 @@ impl Detector {
     #[must_use]
     pub fn contact(&self, server: SocketAddr) -> Contact {
         self.health.get(&server).map_or(Contact::Unknown, |health| health.contact)
+    }
+
+    /// The peer through which this server can call the leader. That is the `known` one, if Raft knows any.
+    pub(crate) fn detour(&self, known: Option<SocketAddr>) -> Option<SocketAddr> {
+        let peer = self.health.get(&self.detour?)?;
+        let leader = peer.leader.filter(|leader| known.is_none_or(|known| known == *leader))?;
+        if peer.contact == Contact::Responds && self.contact(leader) >= Contact::Silent { self.detour } else { None }
     }
 
     /// Whether no server can be expected to answer.
@@ -251,7 +262,7 @@ impl Detector {
     }
 
     /// For a server that gets no heartbeats, but can call its peers. A firewall in front of its port has that effect.
-    pub(super) fn seek_leader(&mut self, now: Duration) {
+    pub(crate) fn seek_leader(&mut self, now: Duration) {
         self.seeks_leader_until = now + INTERVAL;
         self.asked_at = now;
     }
@@ -289,6 +300,9 @@ impl Detector {
             Reply::PingRefused => self.set_contact(server, Contact::Unreachable),
             Reply::Forward { has_answer } if !is_silent => {
                 health.fails_to_forward = !has_answer;
+                if has_answer && self.scope == Scope::Peers {
+                    self.has_news |= self.detour.replace(server) != Some(server);
+                }
                 self.set_contact(server, if has_answer { Contact::Responds } else { Contact::Leaderless });
             }
             Reply::Port { is_open: false } if is_silent => self.set_contact(server, Contact::Unreachable),
@@ -303,12 +317,15 @@ impl Detector {
     }
 
     fn take_pong(&mut self, server: SocketAddr, leader: Option<SocketAddr>, took: Duration, now: Duration) {
+        let may_be_detour = leader.is_some_and(|leader| leader != server && self.contact(leader) >= Contact::Silent);
         let health = self.health.entry(server).or_default();
         health.answered_at = Some(now);
+        health.leader = leader;
         health.fastest_ping = Some(health.fastest_ping.map_or(took, |fastest| fastest.min(took)));
 
         let has_leader = leader.is_some() && !health.fails_to_forward;
-        let tests_forwarding = self.scope != Scope::Peers && (health.leader_calls > 0 || health.fails_to_forward);
+        let tests_forwarding =
+            health.fails_to_forward || if self.scope == Scope::Peers { may_be_detour } else { health.leader_calls > 0 };
         if leader.is_some() && tests_forwarding && !health.is_probed && now >= health.next_probe_at {
             health.is_probed = true;
             self.effects.push(Effect::Send(server, Probe::Forward));
@@ -320,7 +337,7 @@ impl Detector {
         }
 
         // Calls go straight to a server only if it says itself that it leads.
-        let leads = has_leader && leader == Some(server) && now < self.seeks_leader_until;
+        let leads = leader == Some(server) && now < self.seeks_leader_until;
         if self.order.get(server).is_some_and(|known| known.leads != leads) {
             self.order.set_leader(leads.then_some(server));
             self.has_news |= self.scope == Scope::Peers;
@@ -357,7 +374,9 @@ impl Detector {
         });
         let servers = Vec::from_iter(self.health.keys().copied());
 
-        let mut needs_alternative = false;
+        // The pings show when a detour is no longer needed.
+        self.detour = self.detour(None);
+        let mut needs_alternative = self.detour.is_some();
         for &server in &servers {
             self.ping_if(self.needs_ping(server, now), server, &mut tick);
 
@@ -365,10 +384,10 @@ impl Detector {
             let silent_since = pinged_at.map(|pinged_at| pinged_at.max(heard_at(server).unwrap_or_default()));
             let is_slow = silent_since.is_some_and(|since| self.judge_silence(server, since, &mut tick));
             let is_doubtful = is_slow || self.contact(server).is_suspect() || self.is_given_up(server);
-            needs_alternative |= slow_calls > 0 && is_doubtful && self.scope != Scope::Peers;
+            needs_alternative |= slow_calls > 0 && is_doubtful;
         }
         for server in servers {
-            self.ping_if(needs_alternative && !self.is_given_up(server), server, &mut tick);
+            self.ping_if(needs_alternative && self.order.get(server).is_some(), server, &mut tick);
         }
 
         tick.effects.append(&mut self.effects);

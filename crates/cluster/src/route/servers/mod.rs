@@ -121,12 +121,6 @@ impl Servers {
         }
     }
 
-    /// Asks these peers which of them leads.
-    pub(crate) fn seek_leader(&self, peers: impl Iterator<Item = SocketAddr>) {
-        self.follow(peers.map(|peer| KnownServer::new(peer.to_string(), peer, true)).collect());
-        self.tell(Detector::seek_leader);
-    }
-
     /// Probes the servers of a client agent, and spreads agents over them. `members` returns the size of the gossip pool.
     pub(crate) async fn tend(&self, client: &RpcClient, members: impl Fn() -> usize) {
         let rebalancing = async {

@@ -84,13 +84,13 @@ impl Prober {
             Err(_) => return Reply::PingRefused,
         };
 
-        // A peer that leads must be on our side, and list us.
+        // A peer must be on our side, and list us.
         if let Some(own_address) = &self.own_address
-            && leader == Some(server)
+            && leader.is_some()
         {
             let question = PeersQuestion { side: self.servers.expected().side };
             let peers = peers_of(&self.client, server, question, PROBE_TIMEOUT).await.unwrap_or_default();
-            return Reply::Pong { leader: peers.contains(own_address).then_some(server) };
+            return Reply::Pong { leader: if peers.contains(own_address) { leader } else { None } };
         }
         Reply::Pong { leader }
     }

@@ -20,9 +20,10 @@ fn start(node: &Node, home: Home) -> Member {
     (home, process)
 }
 
-/// An agent, and the node of the server that executes its writes.
+/// An agent, and the hop on which its writes lose their responses.
 struct Lossy<'a> {
     agent: &'a Agent,
+    caller: &'a Node,
     server: &'a Node,
 }
 
@@ -31,7 +32,7 @@ impl Lossy<'_> {
     fn send(&self, method: &str, path: &str, body: Value) -> Value {
         // The agent then has a connection, and an index for its writes.
         self.agent.put("/v1/kv/before?dc=dc1", "").header(TOKEN, ROOT).status(200);
-        self.server.lose_responses();
+        self.server.lose_responses(self.caller);
         let _unblock = cleanup(|| self.server.unblock_rpc());
 
         self.agent.call(method, &format!("/v1/{path}")).header(TOKEN, ROOT).body(body.to_string()).status(200).json()
@@ -60,7 +61,7 @@ fn each_kind_of_write_has_one_effect_and_its_first_result() {
         let (_home, server) = start(&far, server_home("s1", ACL, &["-bootstrap-expect=1"]));
         let (_home, client) = start(&near, client_home("c1", ACL, &[]).flag(format!("-retry-join={}", far.address())));
         settle([&server, &client].into_iter());
-        let lossy = Lossy { agent: &client, server: &far };
+        let lossy = Lossy { agent: &client, caller: &near, server: &far };
 
         assert_eq!(lossy.send("PUT", "kv/a?cas=0", json!(1)), true);
         let results = lossy.send("PUT", "txn", json!([{"KV": {"Verb": "cas", "Key": "b", "Index": 0}}]));
@@ -97,12 +98,12 @@ fn a_write_for_another_datacenter_has_one_effect() {
         let (_home, client) = start(&near, client_home("c1", &secondary, &[]).flag(join));
         wait_until("it writes", || client.put("/v1/kv/a", "").header(TOKEN, ROOT).send().code == 200);
 
-        let lossy = Lossy { agent: &client, server: &far };
+        let lossy = Lossy { agent: &client, caller: &middle, server: &far };
         assert_eq!(lossy.send("PUT", "kv/a?cas=0&dc=dc1", json!(1)), true);
 
         // These go to the primary without being asked to. Each hop can lose the response.
-        for (name, server) in [("a", &far), ("b", &middle)] {
-            let lossy = Lossy { agent: &client, server };
+        for (name, caller, server) in [("a", &middle, &far), ("b", &near, &middle)] {
+            let lossy = Lossy { agent: &client, caller, server };
             lossy.create("PUT", "acl/policy", json!({"Name": name}), "acl/policies", "ID");
             assert_eq!(lossy.send("PUT", "config?cas=0", json!({"Kind": "service-defaults", "Name": name})), true);
         }

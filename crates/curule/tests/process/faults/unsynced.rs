@@ -189,38 +189,24 @@ fn a_write_outlasts_a_short_block_of_all_ports() {
 }
 
 #[test]
-fn a_forwarded_write_outlasts_a_block_that_ends_with_another_leader() {
+fn a_follower_that_cannot_reach_the_leader_calls_it_through_another_one() {
     in_own_network(|net| {
         let servers = three_with(net, PATIENT);
         let [old, follower, next] = [0, 1, 2].map(|at| &servers[at]);
+        let create = |key| follower.process.put(format!("/v1/kv/{key}?cas=0"), "v").expect(200, "true");
+
         block_forwarding(follower, old);
+        create("with-heartbeats");
+
+        old.node.block_rpc(&follower.node.address().to_string());
+        wait_until("it has no leader", || follower.process.get("/v1/status/leader").json() == "");
+        create("without-heartbeats");
 
         std::thread::scope(|scope| {
-            scope.spawn(|| follower.process.put("/v1/kv/a", "2").expect(200, "true"));
-
-            // The kernel repeats the write after 7 s and 13 s.
-            std::thread::sleep(Duration::from_millis(7500));
-            follower.node.unblock_rpc();
+            scope.spawn(|| create("during-a-handover"));
             make_leader(&next.process);
         });
-    });
-}
-
-#[test]
-fn a_write_waits_for_a_leader_that_hands_over_during_a_short_block() {
-    in_own_network(|net| {
-        let servers = three_with(net, PATIENT);
-        let [old, follower, next] = [0, 1, 2].map(|at| &servers[at]);
-        block_forwarding(follower, old);
-
-        std::thread::scope(|scope| {
-            scope.spawn(|| follower.process.put("/v1/kv/a", "2").expect(200, "true"));
-
-            std::thread::sleep(Duration::from_millis(3500));
-            make_leader(&next.process);
-            std::thread::sleep(Duration::from_secs(1));
-            follower.node.unblock_rpc();
-        });
+        create("afterwards");
     });
 }
 
@@ -260,20 +246,16 @@ fn a_leader_that_is_cut_off_stops_saying_so_before_it_steps_down() {
 }
 
 #[test]
-fn a_follower_forwards_new_writes_as_soon_as_a_block_has_ended() {
+fn a_follower_replaces_a_connection_that_is_stuck() {
     in_own_network(|net| {
         let servers = three_with(net, PATIENT);
-        let [leader, follower] = [0, 1].map(|at| &servers[at]);
-        block_forwarding(follower, leader);
+        let [leader, follower, other] = [0, 1, 2].map(|at| &servers[at]);
+        make_leader(&leader.process);
+        wait_until("the follower forwards", || follower.process.put("/v1/kv/a", "1").send().code == 200);
 
-        std::thread::scope(|scope| {
-            scope.spawn(|| follower.process.put("/v1/kv/old", "v").patience(2 * WAIT_TIMEOUT).send());
-
-            // The kernel repeats the old write after 13 s and 27 s.
-            std::thread::sleep(Duration::from_millis(14_500));
-            follower.node.unblock_rpc();
-            follower.process.put("/v1/kv/new", "v").expect(200, "true");
-        });
+        follower.node.block_rpc(&other.node.address().to_string());
+        leader.node.lose_responses(&follower.node);
+        follower.process.put("/v1/kv/new?cas=0", "v").expect(200, "true");
     });
 }
 
@@ -434,7 +416,6 @@ fn an_overtaken_result_ends_no_session() {
         follower.process.put("/v1/kv/before", "v").status(200);
         follower.node.block_rpc(&leader.node.address().to_string());
         let session = std::thread::scope(|scope| {
-            // An application's write keeps the follower from resetting the connection that has the old result.
             scope.spawn(|| follower.process.put("/v1/kv/waiting", "v").patience(3 * WAIT_TIMEOUT).send());
             let _unblock = conformance::cleanup(|| follower.node.unblock_rpc());
 
