@@ -218,13 +218,18 @@ impl Node {
         ));
     }
 
+    /// The ports from which a caller is connected to this server.
+    pub(crate) fn rpc_ports_of(&self, caller: &Node) -> Vec<u16> {
+        let sockets = self.run(&format!("ss -Htn state established sport :8300 dst {}", caller.address()));
+        sockets.lines().filter_map(|socket| socket.trim_end().rsplit_once(':')?.1.parse().ok()).collect()
+    }
+
     /// Drops what this server sends on the RPC connections that this caller has open now. [`Node::unblock_rpc`] ends it.
     pub(crate) fn lose_responses(&self, caller: &Node) {
         let port = self.port();
         run(&format!("tc qdisc add dev {port} clsact"));
 
-        for socket in self.run(&format!("ss -Htn state established sport :8300 dst {}", caller.address())).lines() {
-            let (_, caller) = socket.trim_end().rsplit_once(':').expect("the peer's port is last");
+        for caller in self.rpc_ports_of(caller) {
             run(&format!(
                 "tc filter add dev {port} ingress protocol ip u32 match ip dport {caller} 0xffff \
                  action mirred egress redirect dev hole"

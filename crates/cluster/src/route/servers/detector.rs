@@ -106,8 +106,10 @@ struct Health {
     /// Set while a ping is under way.
     pinged_at: Option<Duration>,
     ping_ended_at: Option<Duration>,
+    /// `None` if the last pong was late. On a congested link, all are, and no server is better.
     answered_at: Option<Duration>,
     leader: Option<SocketAddr>,
+    last_ping: Duration,
     fastest_ping: Option<Duration>,
     /// Whether another probe is under way.
     is_probed: bool,
@@ -194,6 +196,15 @@ impl Detector {
         let own = if self.is_given_up(server) { Contact::Unreachable } else { self.contact(server) };
         let is_better = |other: &Health| other.contact < own.min(Contact::Silent) && other.answered_at >= Some(since);
         own.is_suspect() && self.servers().iter().filter_map(|other| self.health.get(&other.address)).any(is_better)
+    }
+
+    pub(super) fn silent_since(&self, server: SocketAddr) -> Duration {
+        self.health.get(&server).map_or(Duration::ZERO, |health| health.silent_since)
+    }
+
+    /// The slowest of the last pings to the servers that answer.
+    pub(super) fn round_trip(&self) -> Duration {
+        self.health.values().filter(|it| it.contact < Contact::Silent).map(|it| it.last_ping).max().unwrap_or_default()
     }
 
     pub(super) fn has_reconnected(&self, server: SocketAddr, since: Duration) -> bool {
@@ -319,8 +330,9 @@ impl Detector {
     fn take_pong(&mut self, server: SocketAddr, leader: Option<SocketAddr>, took: Duration, now: Duration) {
         let may_be_detour = leader.is_some_and(|leader| leader != server && self.contact(leader) >= Contact::Silent);
         let health = self.health.entry(server).or_default();
-        health.answered_at = Some(now);
+        health.answered_at = (health.contact < Contact::Silent).then_some(now);
         health.leader = leader;
+        health.last_ping = took;
         health.fastest_ping = Some(health.fastest_ping.map_or(took, |fastest| fastest.min(took)));
 
         let has_leader = leader.is_some() && !health.fails_to_forward;

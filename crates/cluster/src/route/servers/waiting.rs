@@ -10,8 +10,11 @@ use std::time::Duration;
 use super::Detector;
 use crate::route::router::{Contact, Router, View};
 
-/// A large write delays the pings behind it. It gets this long for each KiB, so that a slow link does not carry it twice.
-const UPLOAD_PER_KIB: Duration = Duration::from_millis(16);
+/// On a slow link, a larger write delays the pings behind it for any time. So only new connections tell about its server.
+const SMALL_BYTES_MAX: usize = 4096;
+const NEW_CONNECTION_WAIT: Duration = Duration::from_secs(3);
+/// The silence, the probe of the port, and a ping with a new TLS connection take about this many round trips.
+const NEW_CONNECTION_TRIPS: u32 = 10;
 /// The holder of a lock watches its key. If it is cut off, that query must fail before the lock delay of 15 s has passed.
 /// A frozen server ends no session, so the query may stay there.
 const WATCH_GRACE: Duration = Duration::from_secs(7);
@@ -56,14 +59,20 @@ impl Waiting {
 
         let has_choice = is_client || matches!(view, View::Datacenter(_));
         let has_better = has_choice && detector.has_better(self.server, self.since);
-        if router.may_move() && (has_better || detector.has_reconnected(self.server, self.began)) {
-            let kib = u32::try_from(self.sent_bytes.unwrap_or(0) >> 10).unwrap_or(u32::MAX);
-            return at(self.began + UPLOAD_PER_KIB * kib, Verdict::Move);
+        let has_reconnected = detector.has_reconnected(self.server, self.began);
+        if router.may_move() && (has_better || has_reconnected) {
+            let may_be_uploading = self.sent_bytes > Some(SMALL_BYTES_MAX) && !is_lost;
+            let wait = NEW_CONNECTION_WAIT + NEW_CONNECTION_TRIPS * detector.round_trip();
+            return match (may_be_uploading, has_reconnected) {
+                (false, _) => Verdict::Move,
+                (true, false) => at(self.since.max(detector.silent_since(self.server)) + wait, Verdict::Move),
+                (true, true) => Verdict::Stay(None),
+            };
         }
 
         if !is_client || detector.contact(self.server) != Contact::Unreachable {
             Verdict::Stay(None)
-        } else if !self.is_connected {
+        } else if !self.is_connected && self.sent_bytes.is_none() {
             at(self.began + router.dial_patience(), Verdict::GiveUp)
         } else if is_lost && !router.plan().blocks.is_zero() {
             at(self.since + WATCH_GRACE, Verdict::GiveUp)

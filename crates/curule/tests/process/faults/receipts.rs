@@ -111,6 +111,31 @@ fn a_write_for_another_datacenter_has_one_effect() {
 }
 
 #[test]
+fn a_large_write_crosses_a_slow_link_once() {
+    in_own_network(|net| {
+        let [near, far] = [1, 2].map(|number| net.node(number));
+        let (_home, server) = start(&far, server_home("s1", "", &["-bootstrap-expect=1"]));
+        let (_home, client) = start(&near, client_home("c1", "", &[]).flag(format!("-retry-join={}", far.address())));
+        settle([&server, &client].into_iter());
+
+        // Only the open connections are slow, as with fair queuing.
+        near.run("tc qdisc add dev lan root handle 1: htb");
+        near.run("tc class add dev lan parent 1: classid 1:1 htb rate 100kbit");
+        for port in far.rpc_ports_of(&near) {
+            near.run(&format!(
+                "tc filter add dev lan parent 1: protocol ip u32 match ip sport {port} 0xffff flowid 1:1"
+            ));
+        }
+
+        client.put("/v1/kv/large", "x".repeat(80_000)).expect(200, "true");
+        let sockets = near.run("ss -HOtni dport :8300");
+        let sent =
+            sockets.split_whitespace().filter_map(|word| word.strip_prefix("bytes_acked:")?.parse::<usize>().ok());
+        assert!((80_000..100_000).contains(&sent.sum::<usize>()), "{sockets}");
+    });
+}
+
+#[test]
 fn a_write_without_an_identity_waits_for_a_frozen_leader() {
     let mut servers = Fixture::servers(3).level(Level::MEMBERS).start_for_faults();
     let (_home, frozen) = servers.remove(leading(&servers));
