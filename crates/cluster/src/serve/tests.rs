@@ -100,6 +100,8 @@ fn methods_count_against_the_same_rate_limit_as_in_consul() {
             _ if *name == "PeeringService.SignServer" => RateClass::Exempt,
             // An agent whose calls were refused would count as dead.
             _ if *name == "Catalog.FetchExternalChecks" => RateClass::Exempt,
+            // The write that follows is counted.
+            _ if *name == "Curule.ReceiptIndex" => RateClass::Exempt,
             // Its reads are counted one by one.
             _ if *name == reuse::SPEC.name => RateClass::Exempt,
             _ if writes.split(' ').any(|verb| name.ends_with(verb)) => RateClass::Write,
