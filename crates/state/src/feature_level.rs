@@ -56,8 +56,10 @@ impl Level {
     pub const MEMBERS: Level = Level(11);
     /// Adds the identities of writes, and their receipts.
     pub const RECEIPTS: Level = Level(12);
+    /// Adds the timelines of services, and changes of the permissions of members.
+    pub const TIMELINE: Level = Level(13);
     /// The highest level that this version supports. It is the middle number of the version.
-    pub const LATEST: Level = Level::RECEIPTS;
+    pub const LATEST: Level = Level::TIMELINE;
 
     /// The command that raises a cluster to this level.
     #[must_use]
