@@ -22,6 +22,7 @@ fn configuration() -> &'static Configuration {
 pub fn raft_messages(data: &[u8]) {
     let settings = Settings {
         id: SERVERS[0].to_owned(),
+        address: configuration().peer(SERVERS[0]).map(|own| own.address.clone()).unwrap_or_default(),
         limits: Limits::default(),
         timing: Timing::of_multiplier(1),
         seed: 1,

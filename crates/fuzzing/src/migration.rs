@@ -26,6 +26,7 @@ impl Migrating {
         let founding = Some(replica::Configuration::founding(7, [("bridge".to_owned(), "bridge:8300".to_owned())]));
         let settings = Settings {
             id: "bridge".to_owned(),
+            address: "bridge:8300".to_owned(),
             limits: Limits::default(),
             timing: Timing::of_multiplier(1),
             seed: 1,

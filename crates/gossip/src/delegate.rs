@@ -54,6 +54,10 @@ pub trait Delegate {
     fn allow_rumour(&self, _peer: &Node) -> Result<(), String> {
         Ok(())
     }
+    /// Whether this claimant gets the name of a member that no longer answers at once. `answers` tells that by name.
+    fn may_move_early(&self, _claimant: &Node, _answers: &dyn Fn(&str) -> bool) -> bool {
+        false
+    }
     fn joined(&mut self, now: Now, node: &Node, outputs: &mut Vec<Output>);
     /// Died (`NodeState::Dead`) or left (`NodeState::Left`).
     fn left(&mut self, now: Now, node: &Node, outputs: &mut Vec<Output>);

@@ -104,6 +104,7 @@ impl Pool {
     fn add_on(&mut self, id: &str, founding: Option<Configuration>, store: Box<dyn LogStore>) {
         let settings = Settings {
             id: id.to_owned(),
+            address: format!("{id}:8300"),
             limits: Limits::default(),
             timing: self.timing,
             seed: 3,

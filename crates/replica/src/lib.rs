@@ -17,6 +17,7 @@
 //!
 //! Not here: clocks, threads, sockets.
 
+mod addresses;
 mod candidate;
 mod catch_up;
 #[cfg(test)]
@@ -63,6 +64,7 @@ use raft::eraftpb::{ConfChange, Entry, EntryType, Message, MessageType};
 use raft::{Config, RawNode, StateRole};
 use state::{Applied, Command, Index, Limits, Outcome, State, Touched};
 
+pub use crate::addresses::{Occupant, Search};
 use crate::catch_up::CatchUp;
 pub use crate::configuration::{Change, Configuration, PEERS_MAX, Peer, number_of};
 pub use crate::history::{HistoryNote, Identity, Lineage, Side};
@@ -154,6 +156,8 @@ pub struct Turn {
     pub silent_leader: Option<Peer>,
     /// This server was deposed with pending proposals. Ask its peers where this term has ended, for [`Replica::learn_term_end`].
     pub undecided_term: Option<u64>,
+    /// The servers that may be at another address.
+    pub searches: Vec<Search>,
     /// Failed members to force-leave from the gossip pool.
     pub force_leave: Vec<String>,
     /// Log messages from the leader's tasks.
@@ -202,6 +206,8 @@ pub struct Stats {
 pub struct Settings {
     /// Its node id.
     pub id: String,
+    /// The RPC address that it advertises.
+    pub address: String,
     pub limits: Limits,
     pub timing: Timing,
     /// Seeds the election timeouts. The same seed and inputs produce the same behavior.
@@ -253,6 +259,7 @@ pub struct Replica {
     shortage: String,
     next_hand_over: Moment,
     started: Moment,
+    addresses: addresses::Addresses,
     histories: history::Histories,
     fenced: Option<String>,
     lease: Lease,
@@ -326,6 +333,7 @@ impl Replica {
             shortage: String::new(),
             next_hand_over: now,
             started: now,
+            addresses: addresses::Addresses::default(),
             histories: history::Histories::new(settings.asks_first, now),
             fenced: None,
             lease: Lease::default(),
@@ -443,6 +451,7 @@ impl Replica {
         self.settle_undecided(now, &mut turn);
         self.reread(now)?;
         self.end_outage(now)?;
+        turn.searches = self.start_searches(now);
         if self.outage.is_none() {
             self.compare_histories(now)?;
             self.campaign_if_alone(now, &mut turn)?;

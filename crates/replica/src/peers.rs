@@ -244,7 +244,7 @@ impl Replica {
                 (parcel.configuration, state) = (Some(sent.configuration), Some(sent.state));
             }
             self.probe.sending(&peer, &parcel.message);
-            self.outbox.send(Outgoing { peer, number, parcel, state });
+            self.post(number, peer, parcel, state);
         }
     }
 

@@ -15,7 +15,7 @@ use state::member::Member;
 use state::{Level, State};
 
 use crate::leadership::mix;
-use crate::{Configuration, Peer};
+use crate::{Configuration, Peer, number_of};
 
 /// Releases before 0.9.2 refuse a longer list.
 const FORMER_MAX: usize = 4;
@@ -71,7 +71,7 @@ pub(crate) struct Former {
 
 impl Configuration {
     /// The configuration after a recovery with these servers, whose log ends at `index`. Survivors of one history compute
-    /// the same id. It stays the same if the file changes only addresses, or if some server may be too old to change it.
+    /// the same id. It stays the same if the file changes no voter, or if some server may be too old to change it.
     #[must_use]
     pub fn recovered(&self, peers: BTreeMap<u64, Peer>, index: u64, level: Level) -> Self {
         let memory = self.memory.recovered(&peers);
@@ -80,13 +80,20 @@ impl Configuration {
 
         let mut recovery = self.recovery.clone().unwrap_or_default();
         let leaves_out = self.peers.keys().any(|number| !next.peers.contains_key(number));
-        if level >= Level::REPAIR && (leaves_out || !next.has_voters_of(self)) {
+        let moves: Vec<u64> =
+            next.peers.values().filter(|peer| self.is_move(peer)).map(|peer| number_of(&peer.address)).collect();
+        if level >= Level::REPAIR && (leaves_out || !next.has_voters_of(self) || !moves.is_empty()) {
             let history = Former { cluster: self.cluster, survivors: next.peers.keys().copied().collect() };
             recovery.remember(history, self.lineage.written > recovery.index);
-            let computed = next.peers.keys().fold(self.cluster, |id, number| mix(id ^ number)).max(1);
+            let computed = next.peers.keys().chain(&moves).fold(self.cluster, |id, number| mix(id ^ number)).max(1);
             next.cluster = self.memory.unused_id(computed);
         }
         Configuration { recovery: Some(Recovery { index, ..recovery }), ..next }
+    }
+
+    /// Whether this is a known server with a vote at another address. It may run on a copy of the disk.
+    fn is_move(&self, peer: &Peer) -> bool {
+        peer.voter && self.peer(&peer.id).is_some_and(|known| known.address != peer.address)
     }
 
     /// Records which servers of a managed cluster the recovery has left out.
@@ -182,6 +189,20 @@ mod tests {
             assert_ne!(next.cluster, with_learner.cluster);
             assert_eq!(next.index, 5, "earlier changes in the log must not undo the file");
         }
+    }
+
+    #[test]
+    fn files_with_other_addresses_begin_different_histories() {
+        let known = voters(0);
+        let id_at = |site: &str| {
+            let mut file = known.peers.clone();
+            file.values_mut().for_each(|peer| peer.address.push_str(site));
+            known.recovered(file, 5, Level::LATEST).cluster
+        };
+
+        assert_eq!(id_at(""), known.cluster);
+        assert_eq!(id_at("-staging"), id_at("-staging"));
+        assert!(id_at("-staging") != known.cluster && id_at("-staging") != id_at("-test"));
     }
 
     #[test]

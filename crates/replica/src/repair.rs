@@ -25,7 +25,7 @@ use crate::leadership::mix;
 use crate::notes::{FollowerNote, Grant, LeaderNote, vouches};
 use crate::view::LogView;
 use crate::{
-    COMMITTED_BYTES_MAX, Configuration, Error, LogStore, MemoryLog, Moment, Outgoing, ProposalId, RaftMessage, Replica,
+    COMMITTED_BYTES_MAX, Configuration, Error, LogStore, MemoryLog, Moment, ProposalId, RaftMessage, Replica,
     SnapshotMeta, StoreError, digest, node,
 };
 
@@ -97,9 +97,8 @@ impl Replica {
 
     /// Reports that this server is a copy of the current one at this address. It lacks what that one acknowledges and
     /// promises from now on, so it has lost data. A leader repairs it if it ever takes the original's place.
-    pub fn meet_original(&mut self, address: &str, now: Moment) -> Result<(), Error> {
-        let is_waiting_for_leader = self.leader().is_none() && self.repair.is_none() && self.outage.is_none();
-        if !is_waiting_for_leader || self.configuration().is_sole_voter(self.me) {
+    pub(crate) fn meet_original(&mut self, address: &str, now: Moment) -> Result<(), Error> {
+        if self.repair.is_some() || self.outage.is_some() {
             return Ok(());
         }
 
@@ -219,10 +218,10 @@ impl Replica {
         FollowerNote { request: Some(nonce), ..FollowerNote::default() }.write(&mut message);
         let peer = self.configuration().peers.get(&number).cloned().unwrap_or_default();
         let parcel = RaftMessage { cluster, ..self.parcel(message) };
-        self.outbox.send(Outgoing { peer, number, parcel, state: None });
+        self.post(number, peer, parcel, None);
     }
 
-    /// Sends a request to all peers while this server waits. They learn its address from that, in case it has moved.
+    /// Sends a request to all peers while this server waits, so that the leader does not count on it.
     pub(crate) fn call_peers(&mut self) {
         let Some(Repair { step: Step::Waiting { nonce, .. }, .. }) = self.repair else { return };
         let Configuration { cluster, peers, .. } = self.configuration().clone();

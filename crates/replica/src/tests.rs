@@ -46,6 +46,7 @@ impl Store {
 fn open(store: Box<dyn LogStore>, now: Moment) -> Result<(Replica, Turn), Error> {
     let settings = Settings {
         id: "a".to_owned(),
+        address: "127.0.0.1:8300".to_owned(),
         limits: Limits::default(),
         timing: Timing::of_multiplier(1),
         seed: 7,

@@ -158,9 +158,17 @@ pub struct ClusterView {
     /// `None` unless a migration is awaited or under way.
     pub stage: Option<Stage>,
     pub identity: Identity,
+    /// The addresses of the servers that have moved, until the configuration has them.
+    pub moved: BTreeMap<u64, String>,
 }
 
 impl ClusterView {
+    /// Where a server is now.
+    #[must_use]
+    pub fn address_of<'a>(&'a self, peer: &'a Peer) -> &'a str {
+        self.moved.get(&number_of(&peer.id)).unwrap_or(&peer.address)
+    }
+
     /// Like `leads`, also while the cluster relays requests to Consul.
     #[must_use]
     pub fn leads_raft(&self) -> bool {
@@ -299,12 +307,15 @@ pub(crate) enum Request {
     /// A raft message from a peer, with the state if it is a snapshot. `bytes` is the message size.
     Step {
         parcel: Box<RaftMessage>,
+        /// The address that the sender has told.
+        sender: Arc<str>,
         state: Option<Box<State>>,
         bytes: usize,
     },
     /// Asks whether the snapshot of this message may be stored.
     OfferSnapshot {
         parcel: Box<RaftMessage>,
+        sender: Arc<str>,
         answer: oneshot::Sender<bool>,
     },
     /// The operator's order to follow the history of the server at this address.
@@ -333,9 +344,12 @@ pub(crate) enum Request {
     Runs {
         number: u64,
     },
-    /// A current server with this one's node ID runs at this address.
-    OriginalRuns {
-        address: String,
+    /// See [`Replica::set_gossiped`].
+    Gossiped(Vec<Peer>),
+    /// See [`Replica::take_search`].
+    Searched {
+        search: replica::Search,
+        occupants: Vec<Option<replica::Occupant>>,
     },
     /// A peer has told where the term of this deposed leader has ended.
     TermEnded(replica::TermEnd),
@@ -427,6 +441,7 @@ pub fn now() -> Moment {
 fn replica_settings(config: &Config, founding: Option<Configuration>) -> replica::Settings {
     replica::Settings {
         id: config.node_id.clone(),
+        address: config.address.clone(),
         limits: config.limits,
         timing: config.timing,
         seed: rand::random(),
@@ -464,10 +479,10 @@ impl Server {
         let (requests, received) = std::sync::mpsc::channel();
         let queued_bytes = Arc::new(AtomicUsize::new(0));
         let inbox = Inbox { requests, queued_bytes: Arc::clone(&queued_bytes) };
-        let (acquaintances, links) = (transport::PeerAddresses::default(), transport::Links::default());
+        let links = transport::Links::default();
+        let position = changing::Sender::default();
         let handle = raft_runtime.handle().clone();
-        let post =
-            transport::RaftSender::new(handle.clone(), &config, acquaintances.clone(), links.clone(), inbox.clone());
+        let post = transport::RaftSender::new(handle.clone(), &config, links.clone(), inbox.clone());
         let founding = config.bootstrap.then(|| {
             let this = (config.node_id.clone(), config.address.clone());
             Configuration::founding(rand::random_range(1..u64::MAX), [this])
@@ -484,7 +499,7 @@ impl Server {
         let registry = Arc::new(Registry::default());
         let reception = transport::RaftReceiver {
             inbox: inbox.clone(),
-            acquaintances,
+            view: position.subscribe(),
             data_dir: config.data_dir.clone(),
             limits: config.limits,
             links: links.clone(),
@@ -512,7 +527,7 @@ impl Server {
             state_bytes: AtomicU64::new(0),
             shortage: ArcSwapOption::empty(),
             lease: replica.lease(),
-            position: changing::Sender::default(),
+            position,
             force_leaves: changing::Sender::new(Vec::new()),
             heard: AtomicU64::new(0),
             heard_as_leader: AtomicBool::new(false),
@@ -535,7 +550,6 @@ impl Server {
         let turning =
             replica_thread::ReplicaLoop::new(replica, Arc::clone(&shared), activity.clone(), reception.clone());
         handle.spawn(watchdog::watch(Arc::downgrade(&shared), activity, links));
-        handle.spawn(transport::look_for_original(Arc::downgrade(&shared), inbox.clone()));
         let thread = std::thread::Builder::new()
             .name("replica".to_owned())
             .spawn(move || turning.run(&received))
@@ -623,10 +637,10 @@ impl Server {
         &self.shared.config.node_id
     }
 
-    /// A server's RPC address from gossip, falling back to the raft configuration.
+    /// A server's current RPC address.
     #[must_use]
     pub fn address_of(&self, peer: &Peer) -> String {
-        self.reception.acquaintances.address(number_of(&peer.id), &peer.address)
+        self.shared.position.borrow().address_of(peer).to_owned()
     }
 
     /// The leader, if one is known.
@@ -697,9 +711,9 @@ impl Server {
         AbortOnDropHandle::new(receiving).await.map_err(|error| Error::Connection(error.to_string()))?
     }
 
-    /// Records a server's address from gossip. It takes precedence over the address in the raft configuration.
-    pub fn introduce(&self, id: &str, address: &str) {
-        self.reception.acquaintances.note(number_of(id), address, Instant::now());
+    /// Tells where gossip has heard of servers. One moves there only if its configured address does not answer.
+    pub fn set_gossiped(&self, servers: Vec<Peer>) -> Result<(), Error> {
+        self.inbox.send(Request::Gossiped(servers))
     }
 
     /// Adds a server to the cluster, or updates an existing server's address or voter status.

@@ -248,6 +248,7 @@ mod tests {
         std::fs::write(dir.path().join("raft/peers.json"), r#"[{"id": "a", "address": "127.0.0.1:1"}]"#).unwrap();
         let settings = replica::Settings {
             id: "a".into(),
+            address: "127.0.0.1:1".into(),
             limits: Limits::default(),
             timing: replica::Timing::of_multiplier(1),
             seed: 1,

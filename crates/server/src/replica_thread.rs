@@ -157,9 +157,15 @@ impl ReplicaLoop {
             Request::Restore { state, archive, answer } => {
                 let _ = answer.send(self.restore(*state, archive));
             }
-            Request::Step { parcel, state, .. } => self.step(*parcel, state.map(|state| *state), at),
-            Request::OfferSnapshot { parcel, answer } => {
-                let _ = answer.send(self.replica.as_mut().is_some_and(|replica| replica.accepts_snapshot(&parcel)));
+            Request::Step { parcel, sender, state, .. } => {
+                if self.admits(&parcel, &sender, at) {
+                    self.step(*parcel, state.map(|state| *state), at);
+                }
+            }
+            Request::OfferSnapshot { parcel, sender, answer } => {
+                let is_admitted = self.admits(&parcel, &sender, at);
+                let _ =
+                    answer.send(is_admitted && self.replica.as_mut().is_some_and(|it| it.accepts_snapshot(&parcel)));
             }
             Request::DiscardHistory { follow, answer } => {
                 let replica = self.replica.as_mut().ok_or(replica::Error::NotLeader);
@@ -190,8 +196,13 @@ impl ReplicaLoop {
                     replica.peer_runs(number);
                 }
             }
-            Request::OriginalRuns { address } => {
-                if let Some(Err(error)) = self.replica.as_mut().map(|replica| replica.meet_original(&address, at)) {
+            Request::Gossiped(servers) => {
+                if let Some(replica) = &mut self.replica {
+                    replica.set_gossiped(servers);
+                }
+            }
+            Request::Searched { search, occupants } => {
+                if let Some(Err(error)) = self.replica.as_mut().map(|it| it.take_search(&search, &occupants, at)) {
                     self.fence(error);
                 }
             }
@@ -277,6 +288,10 @@ impl ReplicaLoop {
                 let _ = answer.send(Err(failed(error)));
             }
         }
+    }
+
+    fn admits(&mut self, parcel: &RaftMessage, sender: &str, at: Moment) -> bool {
+        self.replica.as_mut().is_some_and(|replica| replica.admits(parcel, sender, at))
     }
 
     fn step(&mut self, parcel: RaftMessage, state: Option<State>, at: Moment) {
@@ -407,6 +422,9 @@ impl ReplicaLoop {
         }
         if let Some(leader) = turn.silent_leader {
             self.shared.raft_runtime.handle().spawn(self.reception.clone().check_silent(leader));
+        }
+        for search in turn.searches {
+            self.shared.raft_runtime.handle().spawn(self.reception.clone().search(search));
         }
         if let Some(term) = turn.undecided_term {
             let Configuration { cluster, peers, .. } = replica.configuration();
@@ -588,7 +606,9 @@ fn stand(shared: &Shared, replica: &Replica, moved: bool) {
     }
 
     shared.stand(|standing| {
-        if moved || standing.own.leads != replica.serves() || standing.own.identity != replica.identity() {
+        let own = &standing.own;
+        let is_outdated = own.leads != replica.serves() || own.identity != replica.identity();
+        if moved || is_outdated || own.moved != replica.moved_servers() {
             standing.own = Arc::new(position(replica));
         }
         (standing.is_readable, standing.applied) = (is_readable(replica), replica.snapshot_meta().index);
@@ -613,6 +633,7 @@ fn position(replica: &Replica) -> ClusterView {
         leads: replica.serves(),
         stage: replica.stage(),
         identity: replica.identity(),
+        moved: replica.moved_servers(),
         led_term: if replica.is_leader() { replica.stats().term } else { 0 },
         leader: replica.leader().cloned(),
         configuration: replica.configuration().clone(),

@@ -4,15 +4,13 @@
 //! prefixed with its length and CRC-32, both 32-bit little-endian. Each [`Channel`] has its own connection.
 //!
 //! Invariants: if a message cannot be sent at once, it is dropped; the result of sending a snapshot is always
-//! reported; connections, queues and message sizes are bounded; a server of another cluster changes no address.
+//! reported; connections, queues and message sizes are bounded.
 //!
-//! Not here: the meaning of messages; access control (the listener).
+//! Not here: the meaning of messages; where a server is (`replica::addresses`); access control (the listener).
 
-mod addresses;
 mod introduction;
 mod line;
 mod links;
-mod original;
 mod pulse;
 mod snapshot;
 mod term_end;
@@ -33,14 +31,13 @@ use state::{Limits, State};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::{Sender, channel};
+use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
-pub(crate) use self::addresses::PeerAddresses;
 pub(crate) use self::introduction::Introduction;
 pub(crate) use self::links::Links;
-pub(crate) use self::original::look_for_original;
 use crate::standing::Heartbeat;
-use crate::{Config, Error, Inbox, Request};
+use crate::{ClusterView, Config, Error, Inbox, Request};
 
 /// The queue of one connection; a leader has at most a quarter as many appends with entries under way.
 const QUEUE: usize = 1024;
@@ -54,7 +51,7 @@ const CONNECT_WAIT: Duration = Duration::from_secs(2);
 const IDLE: Duration = Duration::from_secs(60);
 /// A connection that takes no bytes for this long is broken.
 const WRITE_WAIT: Duration = Duration::from_secs(20);
-/// The maximum number of connections, and of remembered server addresses.
+/// The maximum number of connections.
 const CONNECTIONS_MAX: usize = 4 * replica::PEERS_MAX;
 
 /// The first frame of a connection: who the sender is, and what follows.
@@ -131,7 +128,6 @@ pub(crate) struct RaftSender {
     id: String,
     address: String,
     dialer: Dialer,
-    acquaintances: PeerAddresses,
     inbox: Inbox,
     lines: HashMap<(u64, Channel), PeerQueue>,
     term: line::Term,
@@ -148,13 +144,12 @@ struct PeerQueue {
 }
 
 impl RaftSender {
-    pub(crate) fn new(handle: Handle, own: &Config, acquaintances: PeerAddresses, links: Links, inbox: Inbox) -> Self {
+    pub(crate) fn new(handle: Handle, own: &Config, links: Links, inbox: Inbox) -> Self {
         RaftSender {
             handle,
             id: own.node_id.clone(),
             address: own.address.clone(),
             dialer: own.dialer.clone(),
-            acquaintances,
             inbox,
             lines: HashMap::new(),
             term: line::Term::default(),
@@ -205,7 +200,7 @@ impl RaftSender {
 impl Outbox for RaftSender {
     fn send(&mut self, outgoing: Outgoing) {
         let Outgoing { peer, number, parcel, state } = outgoing;
-        let address = self.acquaintances.address(number, &peer.address);
+        let address = peer.address;
         if address.is_empty() {
             if state.is_some() {
                 self.inbox.force_send(Request::SnapshotSent { number, arrived: false });
@@ -286,7 +281,7 @@ fn write_parcel(out: &mut Vec<u8>, parcel: &RaftMessage) {
 #[derive(Clone)]
 pub(crate) struct RaftReceiver {
     pub inbox: Inbox,
-    pub acquaintances: PeerAddresses,
+    pub view: watch::Receiver<Arc<ClusterView>>,
     pub data_dir: Option<PathBuf>,
     pub limits: Limits,
     pub links: Links,
@@ -339,7 +334,6 @@ impl RaftReceiver {
                 return Err(Error::Connection(format!("{} belongs to another cluster", greeting.id)));
             }
             let started = Instant::now();
-            self.acquaintances.note(replica::number_of(&greeting.id), &greeting.address, started);
             self.receive_snapshot(stream, &greeting).await.map_err(broken)?;
             net::meter::record_ms("consul.raft.rpc.installSnapshot", started);
             crate::monitoring::record_restore(started);
@@ -347,7 +341,6 @@ impl RaftReceiver {
         }
 
         let ended = self.receive_messages(stream, &greeting, standing).await;
-        self.acquaintances.note_closed(replica::number_of(&greeting.id), &greeting.address);
         self.check_after_close(&greeting).await;
         Err(ended)
     }
@@ -361,6 +354,7 @@ impl RaftReceiver {
     ) -> Error {
         let from = replica::number_of(&greeting.id);
         let mut bytes = Vec::new();
+        let sender: Arc<str> = greeting.address.as_str().into();
         let mut is_admitted = false;
         loop {
             // The sender closes an idle connection sooner, unless it has vanished.
@@ -374,19 +368,26 @@ impl RaftReceiver {
             // The replica also hears other clusters, and may join one.
             is_admitted = is_admitted || greeting.is_of(standing().cluster);
             if is_admitted {
-                self.acquaintances.hear(from, &greeting.address, Instant::now());
                 self.overhear(greeting, &parcel);
             }
-            self.inbox.offer(Request::Step { parcel: Box::new(parcel), state: None, bytes: bytes.len() });
+            let sender = Arc::clone(&sender);
+            self.inbox.offer(Request::Step { parcel: Box::new(parcel), sender, state: None, bytes: bytes.len() });
             if bytes.capacity() > BUFFER_KEPT {
                 bytes = Vec::new();
             }
         }
     }
 
+    /// Whether a member with this node ID is at another address.
+    fn is_from_copy(&self, greeting: &Handshake) -> bool {
+        let view = self.view.borrow();
+        view.configuration.peer(&greeting.id).is_some_and(|peer| view.address_of(peer) != greeting.address)
+    }
+
     /// Notes heartbeats and their responses here, because the replica's thread may be blocked.
     fn overhear(&self, greeting: &Handshake, RaftMessage { message, .. }: &RaftMessage) {
         match message.get_msg_type() {
+            MessageType::MsgHeartbeat | MessageType::MsgHeartbeatResponse if self.is_from_copy(greeting) => {}
             MessageType::MsgHeartbeatResponse => self.links.heartbeat_answered(message.from),
             MessageType::MsgHeartbeat => {
                 let leader = Peer { id: greeting.id.clone(), address: greeting.address.clone(), voter: true };
@@ -459,7 +460,7 @@ mod tests {
     use replica::{Outbox, Outgoing, Peer, RaftMessage, number_of};
     use state::State;
 
-    use super::{PeerAddresses, RaftSender};
+    use super::RaftSender;
     use crate::{Inbox, QUEUE_BYTES_MAX, Request};
 
     #[tokio::test]
@@ -470,13 +471,7 @@ mod tests {
             let (requests, received) = std::sync::mpsc::channel();
             let inbox = Inbox { requests, queued_bytes: Arc::new(AtomicUsize::new(2 * QUEUE_BYTES_MAX)) };
             let handle = tokio::runtime::Handle::current();
-            let mut post = RaftSender::new(
-                handle,
-                &crate::tests::config(None),
-                PeerAddresses::default(),
-                Default::default(),
-                inbox,
-            );
+            let mut post = RaftSender::new(handle, &crate::tests::config(None), Default::default(), inbox);
             let peer = Peer { id: "b".into(), address: address.clone(), voter: true };
             let number = number_of(&peer.id);
             let parcel = RaftMessage { cluster: 1, message: Default::default(), configuration: None, history: None };

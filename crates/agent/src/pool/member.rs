@@ -448,6 +448,11 @@ impl Pool {
         let _ = self.shared.handle.run(send).await;
     }
 
+    pub(super) async fn claimants(&self) -> Vec<Member> {
+        let list = |serf: &mut Serf, _, _: &mut Vec<Output>| serf.claimants().collect();
+        self.shared.handle.run(list).await.unwrap_or_default()
+    }
+
     pub(super) async fn doubles(&self) -> Vec<String> {
         let list = |serf: &mut Serf, _, _: &mut Vec<Output>| serf.doubles();
         self.shared.handle.run(list).await.unwrap_or_default()

@@ -377,6 +377,14 @@ impl Agent {
         }
     }
 
+    /// The agents that the LAN pool has lately refused, because a member at another address has their name.
+    pub(crate) async fn claimants(&self) -> Vec<gossip::serf::member::Member> {
+        match self.pool(false) {
+            Some(pool) => pool.claimants().await,
+            None => Vec::new(),
+        }
+    }
+
     /// The WAN pool's members as gossip knows them.
     pub(crate) fn wan_view(&self) -> Option<Arc<Vec<gossip::serf::member::Member>>> {
         Some(self.pool(true)?.view())

@@ -4,4 +4,5 @@ mod absent;
 mod client;
 mod following;
 mod membership;
+mod moves;
 mod servers;

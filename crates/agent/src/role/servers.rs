@@ -22,6 +22,7 @@ use wire::duration::GoDuration;
 use crate::Agent;
 use crate::pool::server_versions::runs_consul;
 use crate::role::membership::{Reporter, own_servers};
+use crate::role::moves::Moves;
 
 /// How often the member list is checked, even without a change.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -49,6 +50,7 @@ impl Agent {
         let mut absent = self.watch_absent(Server::clone(&server));
         let mut cluster = None;
         let mut asking = JoinSet::new();
+        let mut moves = Moves::default();
         let mut next_join = Instant::now() + LONELY_MAX;
         loop {
             let current = position.borrow_and_update().clone();
@@ -64,12 +66,8 @@ impl Agent {
                 tokio::spawn(self.clone().join_pool_of(Arc::clone(&current)));
             }
 
-            let mut names = BTreeSet::new();
-            for known in own_servers(&members, false) {
-                server.introduce(&known.id, &known.address.to_string());
-                names.insert(known.name);
-            }
-            self.note_servers_up(&mut up, names);
+            moves.follow(&self, &server, &members, &current).await;
+            self.note_servers_up(&mut up, own_servers(&members, false).map(|known| known.name).collect());
             ask_older_servers(&server, &members, &current, &mut asking);
             reporter.report(&server, &members, &current);
             if current.leads && !led {

@@ -126,6 +126,7 @@ fn replay(log: &dyn LogStore, probe: States) {
 fn start(store: Box<dyn LogStore>, id: &str, founding: Option<Configuration>, probe: States) {
     let settings = Settings {
         id: id.to_owned(),
+        address: String::new(),
         limits: Limits::default(),
         timing: Timing::of_multiplier(1),
         seed: 1,

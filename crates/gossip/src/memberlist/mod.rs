@@ -17,6 +17,7 @@
 mod awareness;
 mod broadcast;
 pub mod budget;
+mod claims;
 mod config;
 mod exchange;
 mod gossip;
@@ -40,6 +41,7 @@ use rand::{Rng as _, SeedableRng as _};
 
 use self::awareness::Awareness;
 use self::broadcast::BroadcastQueue;
+use self::claims::Claims;
 pub use self::config::{Config, PROTOCOL, PROTOCOL_MAX, PROTOCOL_MIN};
 use self::exchange::Exchanges;
 pub use self::exchange::{JoinId, Joined};
@@ -87,6 +89,7 @@ pub struct Memberlist {
     has_own_news: bool,
     seq_no: u32,
     roster: Roster,
+    claims: Claims,
     strangers: Strangers,
     /// The last member of another pool that a packet has reported.
     refused: Option<Node>,
@@ -142,6 +145,7 @@ impl Memberlist {
             has_own_news: false,
             seq_no: 0,
             roster: Roster::default(),
+            claims: Claims::default(),
             strangers: Strangers::default(),
             refused: None,
             suspicions: BTreeMap::new(),
@@ -353,6 +357,7 @@ impl Memberlist {
         }
         if now >= self.gossip_at {
             self.gossip_at = next_after(self.gossip_at, self.config.gossip_interval, now);
+            self.settle_claims(turn);
             self.tell_small_pool(turn);
             self.gossip(turn);
         }

@@ -73,7 +73,7 @@ impl Memberlist {
         if local && self.leaving {
             return;
         }
-        let Some(mut told) = self.admitted(turn, alive) else { return };
+        let Some(told) = self.admitted(turn, alive) else { return };
         if source == Source::Packet
             && let Err(refused) = turn.delegate.allow_rumour(&told.node)
         {
@@ -102,6 +102,9 @@ impl Memberlist {
                 )
             });
             turn.delegate.conflict(now, &known, &told.node, turn.outputs);
+            if !local {
+                self.claims.note(told);
+            }
             return;
         }
         if local {
@@ -120,6 +123,12 @@ impl Memberlist {
                 )
             });
         }
+        self.replace(turn, told);
+    }
+
+    /// Takes the news that a known member is alive.
+    pub(super) fn replace<D: Delegate>(&mut self, turn: &mut Turn<'_, D>, mut told: Entry) {
+        let now = turn.now;
         self.suspicions.remove(&told.node.name);
         self.tell(&told.node.name, alive_of(&told.node, told.incarnation), None);
         turn.count("memberlist.msg.alive", 1);

@@ -377,6 +377,11 @@ impl Serf {
         self.pool.roster.members()
     }
 
+    /// The agents that were lately refused, because a member at another address has their name.
+    pub fn claimants(&self) -> impl Iterator<Item = Member> {
+        self.list.claimants().map(Member::candidate)
+    }
+
     /// The member to join instead of this failed one, whose address may serve another cluster by now.
     #[must_use]
     pub fn to_reconnect(&self, now: Now, failed: &Member) -> Member {

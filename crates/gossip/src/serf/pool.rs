@@ -19,7 +19,7 @@ use super::coordinates::Coordinates;
 use super::doubles::Doubles;
 use super::event::{Event, IncomingQueryId, MemberEvent, MemberEventKind, UserEvent};
 use super::events::{DedupResult, EVENT_SIZE_MAX, EventLog, QueryLog};
-use super::identity::{Identity, merge};
+use super::identity::{self, Identity, merge};
 use super::lamport::{LamportClock, LamportTime};
 use super::member::{Member, MemberStatus, Tags, decode_tags, encode_tags};
 use super::message::{DIRECT, Join, Leave, Message, PushPull, UserEventMessage};
@@ -701,6 +701,13 @@ impl Delegate for Pool {
         let own = Identity::read(&self.config.tags).cluster;
         merge::check_rumour(own, self.roster.members(), self.roster.get(&peer.name), &Member::candidate(peer))
             .map_err(|other| other.to_string())
+    }
+
+    fn may_move_early(&self, claimant: &Node, answers: &dyn Fn(&str) -> bool) -> bool {
+        let is_same = |known| identity::is_same_voter(known, &Member::candidate(claimant));
+        let is_running_server = |member: &Member| identity::is_server(member) && answers(&member.name);
+
+        self.roster.get(&claimant.name).is_some_and(is_same) && !self.roster.members().any(is_running_server)
     }
 
     fn joined(&mut self, now: Now, node: &Node, _outputs: &mut Vec<io::Output>) {

@@ -41,6 +41,7 @@ impl StoppedServer {
         let id = "export".to_owned();
         let settings = Settings {
             id,
+            address: String::new(),
             limits: Limits::default(),
             timing: Timing::of_multiplier(1),
             seed: 0,

@@ -352,7 +352,7 @@ fn recovery_may_name_servers_that_are_empty_or_lack_the_file() {
 }
 
 #[test]
-fn history_changes_only_if_a_server_is_left_out_and_all_can_follow() {
+fn history_changes_only_if_a_voter_changes_and_all_can_follow() {
     let known = founding(&THREE);
     let recovered = |known: &Configuration, ids: &[&str], level| known.recovered(founding(ids).peers, 5, level);
     assert_eq!(recovered(&known, &THREE, Level::REPAIR).cluster, known.cluster);

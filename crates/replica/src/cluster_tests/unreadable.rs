@@ -79,6 +79,7 @@ fn a_start_does_not_serve_less_than_the_log_holds() {
     let open = || {
         let settings = Settings {
             id: "a".to_owned(),
+            address: "a:8300".to_owned(),
             limits: Limits::default(),
             timing: Timing::of_multiplier(1),
             seed: 3,

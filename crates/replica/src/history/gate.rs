@@ -34,9 +34,6 @@ impl Replica {
         let is_own = conflict.is_none() && self.is_of_own_history(parcel);
         let has_data = hello.is_none_or(|hello| !hello.lacks_data);
 
-        // A rival that has moved has its old address in its configuration, until its side has a leader.
-        let gossiped = if is_own { None } else { self.gossiping_servers().find(|(number, _)| *number == from) };
-
         let Some(contact) = self.histories.contact(from, now) else { return is_own && hello.is_none() };
         contact.tip = parcel.history.as_ref().map(|note| note.0);
         contact.conflict = conflict.or(contact.conflict).filter(|_| !is_own && has_data);
@@ -47,15 +44,20 @@ impl Replica {
 
         if let Some(sent) = &parcel.configuration {
             contact.peer = sent.peers.get(&from).unwrap_or(&contact.peer).clone();
-            if let Some((_, current)) = gossiped {
-                contact.peer.address = current.address;
+            // A rival that has moved has its old address in its configuration, until it has a leader.
+            if let Some(address) = self.addresses.last_sender(from) {
+                address.clone_into(&mut contact.peer.address);
             }
+
             // Compat: an older leader sends no hello, but its configuration until it gets an answer.
             let is_older_leader = parcel.history.is_none() && is_from_leader(&parcel.message);
             let told = hello.cloned().or_else(|| is_older_leader.then(|| Hello { serves: true, ..Hello::default() }));
             match told {
                 Some(_) if is_own || !has_data => contact.rival = None,
-                Some(hello) => contact.note_rival(Account { number: from, configuration: sent.clone(), hello }, now),
+                Some(hello) => {
+                    let address = contact.peer.address.clone();
+                    contact.note_rival(Account { number: from, address, configuration: sent.clone(), hello }, now);
+                }
                 None => {}
             }
         }

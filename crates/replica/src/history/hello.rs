@@ -42,6 +42,7 @@ pub(super) struct Hello {
 #[derive(Debug, Clone)]
 pub(super) struct Account {
     pub number: u64,
+    pub address: String,
     pub configuration: Configuration,
     pub hello: Hello,
 }
@@ -72,6 +73,15 @@ impl Account {
     pub(super) fn is_just_recovered(&self) -> bool {
         let recovery = self.configuration.recovery.as_ref();
         !self.hello.lacks_data && recovery.is_some_and(|recovery| self.log().through == recovery.index)
+    }
+
+    /// Whether its `peers.json` has given the other's node ID to another machine, which then runs a copy.
+    pub(super) fn has_copy_of(&self, other: &Account) -> bool {
+        let [given, configured] =
+            [self, other].map(|of| of.configuration.peers.get(&other.number).map(|it| &it.address));
+        let is_elsewhere = given.is_some_and(|address| *address != other.address) && given != configured;
+
+        is_elsewhere && self.configuration.is_recovered_from(&other.configuration)
     }
 
     /// Whether it is in a managed cluster that was recovered, and that does not have this server.

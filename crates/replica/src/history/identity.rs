@@ -16,6 +16,8 @@ pub struct Identity {
     pub is_outnumbered: bool,
     /// This server has given way to a recovered managed cluster, and waits until that adds it.
     pub is_left_out: bool,
+    /// Its original runs.
+    pub is_copy: bool,
 }
 
 /// Tells the servers of different histories apart.
@@ -56,6 +58,7 @@ impl Replica {
         } else {
             Side::Of(voters.fold(own.cluster, |side, voter| mix(side ^ voter)))
         };
-        Identity { cluster: (!is_blank).then(|| own.origin()), side, is_outgrown, is_outnumbered, is_left_out }
+        let cluster = (!is_blank).then(|| own.origin());
+        Identity { cluster, side, is_outgrown, is_outnumbered, is_left_out, is_copy: self.is_copy() }
     }
 }

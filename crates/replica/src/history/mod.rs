@@ -34,7 +34,7 @@ pub(crate) use self::memory::Memory;
 use self::rule::{Decision, Footing, Meeting, Reason};
 use crate::leader::{Admission, Status};
 use crate::repair::Loss;
-use crate::{Configuration, Error, Moment, Outgoing, PEERS_MAX, Peer, RaftMessage, Replica, StoreError, number_of};
+use crate::{Configuration, Error, Moment, PEERS_MAX, Peer, RaftMessage, Replica, StoreError, number_of};
 
 const HELLO_INTERVAL_NS: i64 = 500_000_000;
 /// A server acts only on an account that is newer than this.
@@ -226,13 +226,15 @@ impl Replica {
             return Ok(());
         }
         let number = number_of(&peer.id);
+        let address = peer.address.clone();
         if let Some(contact) = self.histories.contact(number, now) {
             contact.peer = peer;
         }
 
         // Its entries are not known, so it may have writes.
         let hello = Hello { serves: true, lacks_data: true, ..Hello::default() };
-        let other = Account { number, configuration: Configuration { cluster, ..Configuration::default() }, hello };
+        let configuration = Configuration { cluster, ..Configuration::default() };
+        let other = Account { number, address, configuration, hello };
         let own = self.account(true, now);
         self.meet(&own, &other, false, now).map(drop)
     }
@@ -317,6 +319,16 @@ impl Replica {
     fn present(&self, within_ns: i64, now: Moment) -> Vec<u64> {
         let is_present = |contact: &Contact| contact.present_at.is_some_and(|at| now.since_ns(at) < within_ns);
         self.histories.contacts.iter().filter(|(_, contact)| is_present(contact)).map(|(number, _)| *number).collect()
+    }
+
+    /// Whether that voter is present, and the others that are present have no majority without it.
+    pub(crate) fn needs_for_majority(&self, number: u64, within_ns: i64, now: Moment) -> bool {
+        let own = self.configuration();
+        let mut voters = self.present(within_ns, now);
+        voters.push(self.me);
+        voters.retain(|voter| own.votes(*voter));
+
+        voters.contains(&number) && voters.len() - 1 <= own.voters() / 2
     }
 
     /// Takes the own files into use again, if the history that this server waits for has fallen silent.
@@ -404,8 +416,7 @@ impl Replica {
 
     /// Stops raft, and waits for a repair by the other history.
     fn depart(&mut self, own: &Account, other: &Account, reason: Reason, now: Moment) -> Result<(), Error> {
-        let address = self.histories.contacts.get(&other.number).map_or("", |contact| &contact.peer.address);
-        let cause = format!("this server follows the history of {address}, because {}", reason.text());
+        let cause = format!("this server follows the history of {}, because {}", other.address, reason.text());
         let discarded = own.has_writes_beyond(other).then(|| format!("{cause}. At that time, {}", own.contrast(other)));
 
         let left_out = other.leaves_out(self.me).then(|| self.stored_history());
@@ -434,7 +445,7 @@ impl Replica {
 
         let mut configuration = self.configuration().clone();
         configuration.memory.abstention = Abstention::None;
-        Account { number: self.me, configuration, hello }
+        Account { number: self.me, address: self.settings.address.clone(), configuration, hello }
     }
 
     fn has_leader(&self, now: Moment) -> bool {
@@ -458,7 +469,7 @@ impl Replica {
         self.histories.has_company = !servers.is_empty();
         for (number, peer) in servers {
             let parcel = self.hello(number, true, now);
-            self.outbox.send(Outgoing { peer, number, parcel, state: None });
+            self.post(number, peer, parcel, None);
         }
     }
 
@@ -478,7 +489,7 @@ impl Replica {
             parcel.cluster = question.cluster;
         }
         let peer = self.histories.contacts.get(&number).map(|contact| contact.peer.clone()).unwrap_or_default();
-        self.outbox.send(Outgoing { peer, number, parcel, state: None });
+        self.post(number, peer, parcel, None);
     }
 
     fn hello(&mut self, to: u64, asks: bool, now: Moment) -> RaftMessage {

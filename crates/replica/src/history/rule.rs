@@ -61,7 +61,7 @@ pub(super) fn decide(meeting: Meeting<'_>) -> Decision {
     if is_ordered {
         return Decision::GiveUp(Reason::Order);
     }
-    if footing == Footing::Follows || present.contains(&other.number) {
+    if footing == Footing::Follows || present.contains(&other.number) || other.has_copy_of(own) {
         return Decision::StayApart;
     }
 
@@ -138,6 +138,9 @@ fn is_needed_by_recovery(own: &Account, other: &Account) -> bool {
 
 /// Whether a server that has not served since its start must not stand for election, beside this one of another history.
 pub(super) fn stays_out(own: &Account, other: &Account, other_has_served: bool) -> bool {
+    if other.has_copy_of(own) {
+        return false;
+    }
     if (have_same_file(own, other) || is_named_by_recovery(own, other)) && !own.has_writes_beyond(other) {
         // This server is about to follow the other. It must not outvote its writes meanwhile.
         return own.lacks_writes_of(other);

@@ -3,6 +3,7 @@
 //! A server is healthy if it is alive in gossip, answers the leader, and has nearly all of the log.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 use state::Level;
@@ -22,6 +23,8 @@ pub struct Progress {
     pub last_index: u64,
     /// How long a response has been overdue, in nanoseconds; `None` if the server never responded to this leader.
     pub silent_ns: Option<i64>,
+    /// Where its responses come from, if that is known.
+    pub sender: Option<SocketAddr>,
 }
 
 /// Everything that is known of a server at one moment.
@@ -71,7 +74,7 @@ pub(super) fn servers(look: &TaskContext<'_>, config: &Config) -> Vec<ServerFact
     }
     let leader_index = servers.iter().find(|server| server.is_leader).map_or(0, |server| server.progress.last_index);
     for server in &mut servers {
-        let Progress { last_index, silent_ns } = server.progress;
+        let Progress { last_index, silent_ns, .. } = server.progress;
         let answers = silent_ns.is_some_and(|silent| silent <= config.last_contact_threshold.0);
         let has_kept_up = last_index.saturating_add(config.max_trailing_logs) >= leader_index;
         server.healthy = server.status == Some(Status::Alive) && server.peer.is_some() && answers && has_kept_up;

@@ -176,7 +176,7 @@ impl RaftMembership {
         for server in servers.iter().filter(|server| server.status == Some(Status::Alive)) {
             let peer = Peer { id: server.id.clone(), address: server.address.clone(), voter: server.votes() };
             let is_returning = match (&server.peer, &server.admission) {
-                (Some(known), _) if known.address == server.address => continue,
+                (Some(known), _) if known.address == server.address || !answers_at_gossiped_address(server) => continue,
                 (None, Admission::Unknown | Admission::Refused(_) | Admission::Consul | Admission::FormerConsul) => {
                     continue;
                 }
@@ -281,6 +281,11 @@ fn is_displaced(old: &ServerFacts, newcomer: &ServerFacts) -> bool {
 /// Gossip may report a server as failed while it still responds to raft, and vice versa.
 fn is_running(server: &ServerFacts) -> bool {
     server.status == Some(Status::Alive) || answers(server)
+}
+
+/// Gossip alone moves no server. It may have given the name to a copy, while the original answers Raft.
+fn answers_at_gossiped_address(server: &ServerFacts) -> bool {
+    answers(server) && server.progress.sender.is_none_or(|sender| sender.to_string() == server.address)
 }
 
 fn answers(server: &ServerFacts) -> bool {

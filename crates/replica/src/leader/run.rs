@@ -95,7 +95,8 @@ impl Replica {
             // Followers may already have entries that the leader is still writing to its own disk.
             let is_own = *number == self.me;
             let last_index = if is_own { self.node.raft.raft_log.last_index() } else { last_index };
-            Some((*number, Progress { last_index, silent_ns: answered.map(overdue) }))
+            let sender = self.addresses.last_sender(*number).and_then(|address| address.parse().ok());
+            Some((*number, Progress { last_index, silent_ns: answered.map(overdue), sender }))
         });
         known.collect()
     }

@@ -78,7 +78,10 @@ impl Scene {
         let members: Vec<Member> = names.iter().map(|name| server(name)).collect();
         let founders = members.iter().map(|member| (member.id.clone(), address(member)));
         let servers = Configuration::founding(7, founders);
-        let progress = servers.peers.keys().map(|number| (*number, Progress { last_index: 1000, silent_ns: Some(0) }));
+        let progress = servers
+            .peers
+            .keys()
+            .map(|number| (*number, Progress { last_index: 1000, silent_ns: Some(0), sender: None }));
         Scene { progress: progress.collect(), members, servers, ..Scene::default() }
     }
 

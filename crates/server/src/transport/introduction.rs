@@ -3,12 +3,13 @@
 use std::io;
 use std::sync::atomic::Ordering;
 
+use futures_util::future::join_all;
 use net::rpc::Dialer;
-use replica::TermEnd;
+use replica::{Occupant, Search, TermEnd};
 use serde::{Deserialize, Serialize};
 
-use super::{CONNECT_WAIT, GREETING_MAX, Handshake, exchange, read_frame, within};
-use crate::Shared;
+use super::{CONNECT_WAIT, GREETING_MAX, Handshake, RaftReceiver, exchange, read_frame, within};
+use crate::{Request, Shared};
 
 /// It follows the bootstrap status in the answer to [`super::Purpose::Ask`]. Older releases send none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,9 +38,25 @@ impl Introduction {
     pub(super) async fn ask(address: &str, dialer: &Dialer) -> io::Result<Self> {
         let asking = async {
             let (mut stream, mut bytes) = exchange(address, &Handshake::question(), dialer).await?;
-            read_frame(&mut stream, &mut bytes, GREETING_MAX).await?;
-            wire::msgpack::from_slice(&bytes).map_err(io::Error::other)
+            match read_frame(&mut stream, &mut bytes, GREETING_MAX).await {
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(Introduction::default()),
+                read => read.and_then(|()| wire::msgpack::from_slice(&bytes).map_err(io::Error::other)),
+            }
         };
         within(CONNECT_WAIT, asking).await
+    }
+}
+
+impl RaftReceiver {
+    /// Asks each address of a search who is there.
+    pub(crate) async fn search(self, search: Search) {
+        let occupant = async |address: &String| {
+            let Introduction { id, address, cluster, is_current, .. } =
+                Introduction::ask(address, &self.dialer).await.ok()?;
+            Some(Occupant { id, address, cluster, is_current })
+        };
+
+        let occupants = join_all(search.addresses.iter().map(occupant)).await;
+        self.inbox.force_send(Request::Searched { search, occupants });
     }
 }

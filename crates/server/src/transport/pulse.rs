@@ -13,6 +13,7 @@ impl RaftReceiver {
     /// A closed connection alone may come from a firewall or an idle timeout.
     pub(super) async fn check_after_close(&self, peer: &Handshake) {
         if self.links.last_leader_is(&peer.id)
+            && !self.is_from_copy(peer)
             && self.take_pulse(&peer.address).await.is_err_and(|error| error.kind() != ErrorKind::TimedOut)
         {
             self.inbox.offer(Request::Gone { number: number_of(&peer.id) });
@@ -21,7 +22,7 @@ impl RaftReceiver {
 
     pub(crate) async fn check_silent(self, leader: Peer) {
         let number = number_of(&leader.id);
-        let address = self.acquaintances.address(number, &leader.address);
+        let address = self.view.borrow().address_of(&leader).to_owned();
         if self.take_pulse(&address).await.is_ok() {
             self.inbox.offer(Request::Runs { number });
         }

@@ -117,11 +117,17 @@ impl RaftReceiver {
         let _over = replaced.clone().drop_guard();
         let from = &greeting.address;
         tracing::info!(target: "agent.server.raft", from, "receiving a snapshot");
-        let stored = replaced.run_until_cancelled(self.store(&mut stream, &parcel)).await;
+        let stored = replaced.run_until_cancelled(self.store(&mut stream, &parcel, from)).await;
         let mut reply = vec![STORED];
         match stored.ok_or_else(|| io::Error::other("another snapshot has replaced this one"))? {
             Ok(state) => {
-                self.inbox.offer(Request::Step { parcel: Box::new(parcel), state: Some(Box::new(state)), bytes: 0 });
+                let sender = from.as_str().into();
+                self.inbox.offer(Request::Step {
+                    parcel: Box::new(parcel),
+                    sender,
+                    state: Some(Box::new(state)),
+                    bytes: 0,
+                });
             }
             Err(error) => {
                 tracing::warn!(target: "agent.server.raft", from, %error, "a snapshot could not be received");
@@ -143,7 +149,12 @@ impl RaftReceiver {
 
     /// Reads the state, and writes it to disk before raft acknowledges it.
     #[expect(clippy::disallowed_methods, reason = "writes on one blocking thread")]
-    async fn store<S: AsyncRead + Unpin>(&self, stream: &mut S, parcel: &RaftMessage) -> io::Result<State> {
+    async fn store<S: AsyncRead + Unpin>(
+        &self,
+        stream: &mut S,
+        parcel: &RaftMessage,
+        sender: &str,
+    ) -> io::Result<State> {
         let thread = Arc::clone(&self.snapshots.thread).acquire_owned();
         let one = within(STALL, async { thread.await.map_err(io::Error::other) }).await?;
         let (data_dir, limits, meta) =
@@ -151,7 +162,7 @@ impl RaftReceiver {
         let meta = SnapshotMeta { index: meta.index, term: meta.term };
         let (frames, received) = mpsc::channel(2 * PIECE / FRAME);
         let (answer, accepted) = oneshot::channel();
-        let offer = Request::OfferSnapshot { parcel: Box::new(parcel.clone()), answer };
+        let offer = Request::OfferSnapshot { parcel: Box::new(parcel.clone()), sender: sender.into(), answer };
         let inbox = self.inbox.clone();
         let storing = tokio::task::spawn_blocking(move || {
             let _one = one;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use replica::{Peer, UNDECIDED_NS, number_of};
+use replica::{Peer, UNDECIDED_NS};
 
 use super::{Introduction, RaftReceiver};
 use crate::Request;
@@ -12,7 +12,7 @@ const INTERVAL: Duration = Duration::from_millis(100);
 impl RaftReceiver {
     /// Runs until the peer knows the end, or the proposals have stopped waiting for it.
     pub(crate) async fn ask_for_term_end(self, peer: Peer, cluster: u64, term: u64) {
-        let address = self.acquaintances.address(number_of(&peer.id), &peer.address);
+        let address = self.view.borrow().address_of(&peer).to_owned();
         let knows = |told: &Introduction| told.id == peer.id && told.cluster == cluster && told.term_end.term == term;
         let asking = async {
             loop {

@@ -219,7 +219,7 @@ impl World {
         let now = self.local();
         let server = &mut self.servers[at];
         let (id, limits, timing) = (server.id.clone(), Limits::default(), Timing::of_multiplier(1));
-        let settings = Settings { id, limits, timing, seed, founding: None, asks_first: false };
+        let settings = Settings { id, address: String::new(), limits, timing, seed, founding: None, asks_first: false };
         let store = server.disk.open();
         server.said = Arc::default();
         let post = Box::new(SimOutbox(Arc::clone(&server.said)));

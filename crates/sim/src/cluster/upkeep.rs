@@ -274,6 +274,7 @@ impl World {
         let machine = &mut self.machines[at];
         let settings = Settings {
             id: machine.id.clone(),
+            address: address(machine.address),
             limits: Limits::default(),
             timing: Timing::of_multiplier(1),
             seed,

@@ -54,6 +54,7 @@ fn open(disk: &Disk) -> Replica {
     let founding = Some(Configuration::founding(7, [("log".to_owned(), "10.0.0.1:8300".to_owned())]));
     let settings = Settings {
         id: "log".to_owned(),
+        address: "10.0.0.1:8300".to_owned(),
         limits: Limits::default(),
         timing: Timing::of_multiplier(1),
         seed: 1,

@@ -74,7 +74,13 @@ fn is_live(member: &Member) -> bool {
     !matches!(member.status, MemberStatus::Left | MemberStatus::Failed)
 }
 
-fn is_server(member: &Member) -> bool {
+/// Whether both have one node ID, and vote in one history.
+pub(super) fn is_same_voter(one: &Member, other: &Member) -> bool {
+    let side = Identity::read(&one.tags).side;
+    matches!(side, Side::Of(_)) && side == Identity::read(&other.tags).side && one.tag("id") == other.tag("id")
+}
+
+pub(super) fn is_server(member: &Member) -> bool {
     member.tag("role") == "consul"
 }
 

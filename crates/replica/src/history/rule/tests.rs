@@ -17,7 +17,7 @@ fn voters(ids: &str) -> Configuration {
 /// The first of these voters.
 fn server(ids: &str, log: &str) -> Account {
     let configuration = Configuration { lineage: lineage(log), ..voters(ids) };
-    Account { number: number_of(&ids[..1]), configuration, hello: Hello::default() }
+    Account { number: number_of(&ids[..1]), address: ids[..1].to_owned(), configuration, hello: Hello::default() }
 }
 
 impl Account {
@@ -65,6 +65,22 @@ fn copies_and_rebuilt_servers_are_no_majority() {
     let meeting = Meeting { own: &own, other: &other, footing: Leads, present: &[number_of("c")], is_ordered: false };
     assert_eq!(decide(meeting), StayApart);
     assert_eq!(decide(Meeting { is_ordered: true, ..meeting }), GiveUp(Order));
+}
+
+#[test]
+fn a_server_does_not_follow_a_history_that_has_its_copy() {
+    let own = server("abc", "xXX");
+    let mut file = voters("abc").peers;
+    file.values_mut().for_each(|peer| peer.address.push_str("-staging"));
+
+    let mut staging = server("bca", "xX");
+    staging.configuration = staging.configuration.recovered(file, 2, Level::LATEST);
+    let staging = staging.leading("bc");
+    assert_eq!(own.meets(&staging, Leaderless), StayApart);
+    assert!(!stays_out(&own, &staging, true));
+
+    let moved = Account { address: "a-staging".to_owned(), ..own };
+    assert_eq!(moved.meets(&staging, Leaderless), GiveUp(Majority), "the file names this very server");
 }
 
 #[test]

@@ -52,7 +52,7 @@ impl Watch {
         if let Step::Change(change) = step {
             self.scene.servers.apply(1, &change);
             // It catches up at once.
-            let up_to_date = Progress { last_index: 1000, silent_ns: Some(0) };
+            let up_to_date = Progress { last_index: 1000, silent_ns: Some(0), sender: None };
             self.scene.progress.entry(number_of(change.id())).or_insert(up_to_date);
             if matches!(change, Change::Remove(_)) {
                 let look = self.scene.look();
@@ -68,7 +68,9 @@ impl Watch {
         for name in names {
             let peer = Peer { id: id(name), address: address(&server(name)), voter: true };
             self.scene.members.push(server(name));
-            self.scene.progress.insert(number_of(&peer.id), Progress { last_index: 1000, silent_ns: Some(0) });
+            self.scene
+                .progress
+                .insert(number_of(&peer.id), Progress { last_index: 1000, silent_ns: Some(0), sender: None });
             self.scene.servers.apply(1, &Change::Put(peer));
             self.membership.count_voters(&self.scene.servers, at(0));
         }
@@ -345,6 +347,22 @@ fn servers_that_swap_their_addresses_replace_nobody() {
     assert_eq!(moved, [said("b votes"), said("c votes")]);
     assert_eq!(watch.look(2), None);
     assert_eq!(watch.scene.servers.peer(&id("b")).unwrap().address, c);
+}
+
+#[test]
+fn a_new_address_is_stored_only_if_the_server_answers_from_there() {
+    let mut watch = Watch::over(&["a", "b", "c"]);
+    let old = address(&server("b")).parse().ok();
+    let new = "10.9.9.9:8300".parse().unwrap();
+    watch.scene.members[1].server.as_mut().unwrap().address = new;
+
+    watch.scene.progress_of("b").sender = old;
+    assert_eq!(watch.look(0), None);
+    *watch.scene.progress_of("b") = Progress { last_index: 1000, silent_ns: Some(60 * SECOND), sender: Some(new) };
+    assert_eq!(watch.look(1), None, "it may have another history");
+
+    watch.returns("b");
+    assert_eq!(watch.look(2), said("b votes"));
 }
 
 #[test]

@@ -56,6 +56,7 @@ impl Machine {
     pub(super) fn start(&mut self, seed: u64, now: u64, wire: Sender<Outgoing>) -> Result<(), Error> {
         let settings = Settings {
             id: self.id.clone(),
+            address: self.peer().address,
             limits: Limits::default(),
             timing: Timing::of_multiplier(1),
             seed,

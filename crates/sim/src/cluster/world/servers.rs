@@ -47,6 +47,7 @@ impl World {
         let server = &mut self.servers[at];
         let settings = Settings {
             id: server.id.clone(),
+            address: founding.peer(&server.id).map(|own| own.address.clone()).unwrap_or_default(),
             limits: LIMITS,
             timing: self.plan.timing,
             seed,

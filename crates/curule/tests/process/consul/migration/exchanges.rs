@@ -208,6 +208,7 @@ pub(super) fn state_of_log(data_dir: &Path, index: u64) -> State {
     let founding = Some(Configuration::founding(1, [("server".to_owned(), "127.0.0.1:8300".to_owned())]));
     let settings = Settings {
         id: "server".to_owned(),
+        address: "127.0.0.1:8300".to_owned(),
         limits: Limits::default(),
         timing: Timing::of_multiplier(1),
         seed: 1,
