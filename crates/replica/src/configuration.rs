@@ -3,7 +3,7 @@
 //! Invariants: the configuration changes by one server at a time, and only through a committed log entry. An applied
 //! configuration is persisted before its votes count ([`crate::LogStore::set_configuration`]).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use raft::eraftpb::{ConfChange, ConfChangeType, ConfState};
 use serde::{Deserialize, Serialize};
@@ -17,6 +17,8 @@ use crate::recovery::Recovery;
 pub const PEERS_MAX: usize = 256;
 /// Maximum number of bytes in an id or an address.
 const TEXT_MAX: usize = 256;
+/// Marks a [`Change::Dismiss`] in the log, in a field that the raft library leaves to its user.
+const DISMISSAL: u64 = 1;
 
 /// One server of the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,6 +64,9 @@ pub struct Configuration {
     pub lineage: Lineage,
     #[serde(skip_serializing_if = "Memory::is_empty")]
     pub memory: Memory,
+    /// The servers that the operator has removed. The leader adds one again only after it has restarted.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub dismissed: BTreeSet<u64>,
 }
 
 fn is_zero(number: &u64) -> bool {
@@ -130,6 +135,7 @@ impl Configuration {
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let configuration: Configuration = msgpack::from_slice(bytes).ok()?;
         let fits = configuration.peers.len() <= PEERS_MAX
+            && configuration.dismissed.len() <= PEERS_MAX
             && configuration.lineage.is_sound()
             && configuration.memory.is_sound()
             && configuration.recovery.as_ref().is_none_or(Recovery::is_sound)
@@ -139,13 +145,19 @@ impl Configuration {
 
     /// Applies a committed change.
     pub(crate) fn apply(&mut self, index: u64, change: &Change) {
+        let number = number_of(change.id());
         self.index = index;
+        self.peers.remove(&number);
+        self.dismissed.remove(&number);
+
         match change {
-            Change::Put(peer) => {
-                self.peers.insert(number_of(&peer.id), peer.clone());
-            }
-            Change::Remove(id) => {
-                self.peers.remove(&number_of(id));
+            Change::Put(peer) => drop(self.peers.insert(number, peer.clone())),
+            Change::Remove(_) => {}
+            Change::Dismiss(_) => {
+                if self.dismissed.len() == PEERS_MAX {
+                    self.dismissed.pop_first();
+                }
+                self.dismissed.insert(number);
             }
         }
     }
@@ -164,6 +176,8 @@ pub enum Change {
     Put(Peer),
     /// Removes the server with this node id.
     Remove(String),
+    /// Removes it by the operator's order. It needs feature level 13.
+    Dismiss(String),
 }
 
 impl Change {
@@ -176,7 +190,8 @@ impl Change {
                 change.node_id = number_of(&peer.id);
                 change.context = msgpack::to_vec(peer).unwrap_or_default().into();
             }
-            Change::Remove(id) => {
+            Change::Remove(id) | Change::Dismiss(id) => {
+                change.id = if matches!(self, Change::Dismiss(_)) { DISMISSAL } else { 0 };
                 change.set_change_type(ConfChangeType::RemoveNode);
                 change.node_id = number_of(id);
                 change.context = id.clone().into_bytes().into();
@@ -188,7 +203,10 @@ impl Change {
     /// Reads the change from a log entry; `None` if it is invalid.
     pub(crate) fn from_raft(change: &ConfChange) -> Option<Self> {
         let made = match change.get_change_type() {
-            ConfChangeType::RemoveNode => Change::Remove(String::from_utf8(change.context.to_vec()).ok()?),
+            ConfChangeType::RemoveNode => {
+                let id = String::from_utf8(change.context.to_vec()).ok()?;
+                if change.id == DISMISSAL { Change::Dismiss(id) } else { Change::Remove(id) }
+            }
             kind => {
                 let peer: Peer = msgpack::from_slice(&change.context).ok()?;
                 let is_same = peer.voter == (kind == ConfChangeType::AddNode);
@@ -203,7 +221,7 @@ impl Change {
     pub fn id(&self) -> &str {
         match self {
             Change::Put(peer) => &peer.id,
-            Change::Remove(id) => id,
+            Change::Remove(id) | Change::Dismiss(id) => id,
         }
     }
 }
@@ -218,7 +236,8 @@ mod tests {
 
     #[test]
     fn changes_round_trip_through_raft() {
-        for change in [Change::Put(peer("a", true)), Change::Put(peer("b", false)), Change::Remove("a".to_owned())] {
+        let removals = [Change::Remove("a".to_owned()), Change::Dismiss("a".to_owned())];
+        for change in [Change::Put(peer("a", true)), Change::Put(peer("b", false))].into_iter().chain(removals) {
             assert_eq!(Change::from_raft(&change.to_raft()), Some(change));
         }
         let mut strange = Change::Remove("a".to_owned()).to_raft();

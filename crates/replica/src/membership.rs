@@ -47,8 +47,12 @@ impl Replica {
             {
                 Some("need at least one voter in configuration".to_owned())
             }
-            Change::Remove(id) if known.is_none() => Some(format!("id {id:?} was not found in the Raft configuration")),
-            Change::Remove(_) if known.is_some_and(|known| known.voter) && configuration.voters() == 1 => {
+            Change::Remove(id) | Change::Dismiss(id) if known.is_none() => {
+                Some(format!("id {id:?} was not found in the Raft configuration"))
+            }
+            Change::Remove(_) | Change::Dismiss(_)
+                if known.is_some_and(|known| known.voter) && configuration.voters() == 1 =>
+            {
                 Some("need at least one voter in configuration: {[]}".to_owned())
             }
             _ => None,

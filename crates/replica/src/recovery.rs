@@ -75,7 +75,7 @@ impl Configuration {
     #[must_use]
     pub fn recovered(&self, peers: BTreeMap<u64, Peer>, index: u64, level: Level) -> Self {
         let memory = self.memory.recovered(&peers);
-        let mut next = Configuration { index, peers, attempt: 0, memory, ..self.clone() };
+        let mut next = Configuration { index, peers, attempt: 0, memory, dismissed: BTreeSet::new(), ..self.clone() };
         next.lineage.truncate(index);
 
         let mut recovery = self.recovery.clone().unwrap_or_default();

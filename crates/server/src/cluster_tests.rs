@@ -310,8 +310,8 @@ async fn leader_releases_a_promise_from_an_attempt_that_its_founder_has_abandone
         let promise = BootstrapRequest::Promise(Promise { cluster: cluster ^ (1 << bit), attempt: 1 });
         crate::transport::ask(leader.config(), &late.address, promise).await.unwrap();
 
-        assert!(matches!(leader.admission(&late.address).await, Admission::Refused(_)));
-        assert_eq!(leader.admission(&late.address).await == Admission::New, is_released);
+        assert!(matches!(leader.admission(&late.id, &late.address).await, Admission::Refused(_)));
+        assert_eq!(leader.admission(&late.id, &late.address).await == Admission::New, is_released);
         late.stop().await;
     }
 }

@@ -3,12 +3,12 @@
 //! Not here: what the tasks decide (`replica::leader`).
 
 use replica::leader::{Admission, Member, Notice, Report};
-use replica::{Moment, Replica, Turn, founding::BootstrapRequest};
+use replica::{Moment, Replica, Turn, founding::BootstrapRequest, number_of};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{oneshot, watch};
 
 use crate::replica_thread::failed;
-use crate::transport::ask;
+use crate::transport::{Introduction, ask};
 use crate::{Error, Request, Server, now, wall_clock};
 
 /// The maximum number of turns that a single server runs before serving requests. Each turn applies its own proposals.
@@ -93,8 +93,15 @@ impl Server {
         Ok(peers)
     }
 
-    /// Whether the server at this RPC address may join the cluster.
-    pub async fn admission(&self, address: &str) -> Admission {
+    /// Whether the server with this node ID and RPC address may join the cluster.
+    pub async fn admission(&self, id: &str, address: &str) -> Admission {
+        let is_dismissed = self.shared.position.borrow().configuration.dismissed.contains(&number_of(id));
+        if is_dismissed
+            && Introduction::ask(address, &self.shared.config.dialer).await.ok().is_none_or(|it| it.has_served)
+        {
+            return Admission::Refused("it was removed with remove-peer. To add it again, restart it".to_owned());
+        }
+
         let own = self.shared.position.borrow().configuration.cluster;
         match ask(&self.shared.config, address, BootstrapRequest::BootstrapStatus).await {
             Ok(other) if other.is_member && other.cluster == own => Admission::Returning,

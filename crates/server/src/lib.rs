@@ -726,6 +726,14 @@ impl Server {
         self.change(Change::Remove(id.to_owned())).await
     }
 
+    /// The operator's order to remove a server. It stays out until it restarts, or for seconds below feature level 13.
+    pub async fn dismiss_peer(&self, id: &str) -> Result<(), Error> {
+        if self.state().level() < state::Level::TIMELINE {
+            return self.remove_peer(id).await;
+        }
+        self.change(Change::Dismiss(id.to_owned())).await
+    }
+
     async fn change(&self, change: Change) -> Result<(), Error> {
         let (answer, done) = oneshot::channel();
         self.inbox.send(Request::Change { change, answer })?;

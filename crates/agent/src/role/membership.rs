@@ -76,7 +76,10 @@ impl Reporter {
                 }
             }
             let (server, address) = (server.clone(), newcomer.address.to_string());
-            self.asking.spawn(async move { (newcomer.id, server.admission(&address).await) });
+            self.asking.spawn(async move {
+                let admission = server.admission(&newcomer.id, &address).await;
+                (newcomer.id, admission)
+            });
         }
         if self.told.as_ref().is_some_and(|told| Arc::ptr_eq(told, members)) {
             return;

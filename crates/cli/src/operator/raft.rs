@@ -15,7 +15,7 @@ pub(super) const DISCARD_HISTORY: Command = Command {
     shape: "[options] -follow=IP:PORT",
     about: "Decides between two histories when `{name} doctor` reports histories_differ. Run it against\neach server \
             that shall give up its history. That server sets its files aside, and copies the\ndata of the other \
-            side. If it is alone or has no leader, and does not know your token, use its\nacl.tokens.agent_recovery.",
+            history. If it is alone or has no leader, and does not know your token, use its\nacl.tokens.agent_recovery.",
     flags: &[&[Flag::new("follow", Kind::Text, "RPC address of a server whose history stays.")], CLIENT],
     run: Some(discard_history),
 };
@@ -33,8 +33,8 @@ pub(super) const REMOVE_PEER: Command = Command {
     path: "operator raft remove-peer",
     synopsis: "Remove a server from the Raft configuration",
     shape: "[options]",
-    about: "Removes a server from consensus that is gone for good and is not a member of the cluster any\nmore. If it \
-            still is one, use `{name} force-leave` instead.",
+    about: "Removes a server from consensus. If it still runs, it stays out until it restarts. For a failed\nmember of the \
+            cluster, use `{name} force-leave` instead.",
     flags: &[
         &[
             Flag::new("address", Kind::Text, "Address of the server to remove."),

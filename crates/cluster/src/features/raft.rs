@@ -78,7 +78,7 @@ impl Endpoint for RaftRemove {
             ("id", &self.id, servers.find(|server| server.id == self.id))
         };
         let fault = || state::Error::failed(format!("{what} {which:?} was not found in the Raft configuration"));
-        server.remove_peer(&found.ok_or_else(fault)?.id).await?;
+        server.dismiss_peer(&found.ok_or_else(fault)?.id).await?;
         Ok(Empty {})
     }
 }

@@ -62,6 +62,11 @@ impl Replica {
             }
         }
 
+        if let Some(sent) =
+            parcel.configuration.as_ref().filter(|sent| is_own && sent.index > self.configuration().index)
+        {
+            self.histories.is_dismissed = sent.dismissed.contains(&self.me);
+        }
         if hello.is_some_and(|hello| hello.asks) {
             self.answer_hello(parcel, now);
         }

@@ -18,6 +18,8 @@ pub struct Identity {
     pub is_left_out: bool,
     /// Its original runs.
     pub is_copy: bool,
+    /// It has led or had a leader since it started.
+    pub has_served: bool,
 }
 
 /// Tells the servers of different histories apart.
@@ -26,7 +28,7 @@ pub enum Side {
     /// It has no vote, or is under repair.
     #[default]
     Unknown,
-    /// It stays out because of another history.
+    /// It stays out because of another history, or the operator has removed it.
     Out,
     /// The voters of one history have the same number.
     Of(u64),
@@ -51,7 +53,9 @@ impl Replica {
         // A server that still stays out may have been invited before its start.
         let is_left_out = matches!(own.memory.abstention, Abstention::LeftOut(_)) && !self.histories.stays_out
             || self.histories.departure().is_some_and(|departure| departure.left_out.is_some());
-        let side = if self.histories.stays_out || is_left_out {
+        let has_served = self.histories.has_served;
+        let is_dismissed = has_served && (self.histories.is_dismissed || own.dismissed.contains(&self.me));
+        let side = if self.histories.stays_out || is_left_out || is_dismissed {
             Side::Out
         } else if self.repair.is_some() || !own.votes(self.me) {
             Side::Unknown
@@ -59,6 +63,6 @@ impl Replica {
             Side::Of(voters.fold(own.cluster, |side, voter| mix(side ^ voter)))
         };
         let cluster = (!is_blank).then(|| own.origin());
-        Identity { cluster, side, is_outgrown, is_outnumbered, is_left_out, is_copy: self.is_copy() }
+        Identity { cluster, side, is_outgrown, is_outnumbered, is_left_out, is_copy: self.is_copy(), has_served }
     }
 }

@@ -67,6 +67,8 @@ pub(crate) struct Histories {
     /// This server has led or had a leader since it started.
     has_served: bool,
     stays_out: bool,
+    /// A server of this history has told that the operator has removed this one.
+    is_dismissed: bool,
     departure: Option<Departure>,
     /// The last epoch of the lineage on the disk.
     saved_epoch: u64,

@@ -591,7 +591,7 @@ impl Tasks {
             ActionKind::Change(Change::Put(peer)) => {
                 format!("adding server: id={} address={} voter={}", peer.id, peer.address, peer.voter)
             }
-            ActionKind::Change(Change::Remove(id)) => format!("removing server: id={id}"),
+            ActionKind::Change(Change::Remove(id) | Change::Dismiss(id)) => format!("removing server: id={id}"),
             ActionKind::ForceLeave(name) => format!("Attempting removal of failed server node: name={name}"),
             ActionKind::Write(Command::Register(request)) if action.task == Some(Task::Catalog) => {
                 let status = request.checks.iter().chain(&request.check).map(|check| check.status.as_str()).next();

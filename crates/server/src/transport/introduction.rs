@@ -20,6 +20,8 @@ pub(crate) struct Introduction {
     pub(super) cluster: u64,
     pub(super) address: String,
     pub(super) is_current: bool,
+    /// It has led or had a leader since it started.
+    pub(crate) has_served: bool,
     pub(super) term_end: TermEnd,
 }
 
@@ -31,11 +33,12 @@ impl Introduction {
             cluster: position.configuration.cluster,
             address: shared.config.address.clone(),
             is_current: position.leader.is_some() && shared.has_caught_up.load(Ordering::Acquire),
+            has_served: position.identity.has_served,
             term_end: shared.stats.load().term_end,
         }
     }
 
-    pub(super) async fn ask(address: &str, dialer: &Dialer) -> io::Result<Self> {
+    pub(crate) async fn ask(address: &str, dialer: &Dialer) -> io::Result<Self> {
         let asking = async {
             let (mut stream, mut bytes) = exchange(address, &Handshake::question(), dialer).await?;
             match read_frame(&mut stream, &mut bytes, GREETING_MAX).await {

@@ -40,10 +40,12 @@ impl Watch {
                 let name = name(&peer.id).unwrap_or_default();
                 format!("{name} {}", if peer.voter { "votes" } else { "learns" })
             }
-            Step::Change(Change::Remove(gone)) => match name(gone).filter(|name| !name.is_empty()) {
-                Some(name) => format!("{name} is removed"),
-                None => "an old entry is removed".to_owned(),
-            },
+            Step::Change(Change::Remove(gone) | Change::Dismiss(gone)) => {
+                match name(gone).filter(|name| !name.is_empty()) {
+                    Some(name) => format!("{name} is removed"),
+                    None => "an old entry is removed".to_owned(),
+                }
+            }
             Step::ForceLeave(name) => format!("{name} leaves"),
         };
         if let Step::ForceLeave(name) = &step {
