@@ -89,6 +89,7 @@ fn gossip_and_the_rpc_port_tell_what_is_wrong_with_a_server() {
         leader(facts).followers = vec![Follower { id: "id3".into(), is_unhealthy: true, ..Follower::default() }];
     });
     assert_eq!((down.status, &*down.unchecked[0].node), (Status::Warning, "s3"));
+    assert!(down.findings[0].cause.ends_with("With 2 of 3 voters, the cluster survives no further failure"));
     check("server_unreachable@s3", |facts| stop(facts, 3, Gossip::Alive));
     check("server_down@s3", |facts| stop(facts, 3, Gossip::Left));
     check("gossip_blocked@s3", |facts| facts.servers[2].gossip = Gossip::Failed);

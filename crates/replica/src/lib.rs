@@ -476,7 +476,6 @@ impl Replica {
         self.update_leadership(now, &mut turn);
         self.take_own_answers(now, &mut turn);
         self.tasks.set_stage(self.stage(), &self.state, now);
-        self.tasks.count_voters(&self.node.store().configuration, now);
         self.probe.turned(self.is_leader());
         Ok(turn)
     }

@@ -344,6 +344,8 @@ pub(crate) enum Request {
     Runs {
         number: u64,
     },
+    /// See [`Replica::announce_stop`].
+    AnnounceStop,
     /// See [`Replica::set_gossiped`].
     Gossiped(Vec<Peer>),
     /// See [`Replica::take_search`].
@@ -714,6 +716,11 @@ impl Server {
     /// Tells where gossip has heard of servers. One moves there only if its configured address does not answer.
     pub fn set_gossiped(&self, servers: Vec<Peer>) -> Result<(), Error> {
         self.inbox.send(Request::Gossiped(servers))
+    }
+
+    /// Tells the other servers that this one was told to stop. They may miss that.
+    pub fn announce_stop(&self) {
+        self.inbox.offer(Request::AnnounceStop);
     }
 
     /// Adds a server to the cluster, or updates an existing server's address or voter status.

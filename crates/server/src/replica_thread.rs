@@ -196,6 +196,11 @@ impl ReplicaLoop {
                     replica.peer_runs(number);
                 }
             }
+            Request::AnnounceStop => {
+                if let Some(replica) = &mut self.replica {
+                    replica.announce_stop(at);
+                }
+            }
             Request::Gossiped(servers) => {
                 if let Some(replica) = &mut self.replica {
                     replica.set_gossiped(servers);

@@ -159,7 +159,6 @@ fn translate(
             grpc_ports: leader::GrpcPorts { plaintext: server.grpc_port, tls: server.grpc_tls_port },
             read_replica: server.read_replica,
             bootstrap: server.bootstrap,
-            expected_servers: usize::try_from(server.expect).unwrap_or(0),
             level: supported_level(member, &server),
             build: member.tag(consul::CURULE_BUILD_TAG).to_owned(),
             admission: match admissions.get(&server.id) {

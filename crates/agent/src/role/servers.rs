@@ -189,6 +189,7 @@ impl Agent {
             return;
         }
 
+        server.announce_stop();
         // Raft may wait for a hung disk, or for servers that are stopping too.
         let _ = tokio::time::timeout(HAND_OVER_MAX, self.leave_servers()).await;
         server.mark_left();

@@ -46,6 +46,7 @@ pub fn examine(facts: &Facts) -> Report {
 
     servers::check_quorum(facts, &mut report);
     servers::check_contacts(facts, &mut report);
+    servers::check_tolerance(facts, &mut report);
     if let Some(own) = &facts.client {
         agent::check(&facts.node, own, facts, &mut report);
     }

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::Report;
 use crate::facts::{Contact, Facts, Gossip, Peer, Server, ServerFacts};
 use crate::kinds::{
     GOSSIP_BLOCKED, NO_LEADER, NO_SERVERS, QUORUM_LOST, SERVER_BEHIND, SERVER_DOWN, SERVER_NOT_MEMBER,
     SERVER_UNREACHABLE, SEVERAL_LEADERS, TOO_FEW_SERVERS, VERSIONS_DIFFER,
 };
+use crate::{Finding, Report};
 
 const OWN_FACTS: &str = "disk, certificates and tokens";
 
@@ -97,7 +97,7 @@ fn check_size(facts: &Facts, voters: usize, report: &mut Report) {
         _ if facts.is_migrating() => return,
         // Only a server without data has told its configuration.
         0 => return,
-        2 => "there are 2 voters, so the failure of either stops the cluster".to_owned(),
+        2 => "there are 2 voters, so the cluster survives no further failure".to_owned(),
         1 if listed > 1 => format!("the cluster has {listed} servers as members, but only one of them votes"),
         _ if voters < expected => format!("bootstrap_expect is {expected}, but the number of voters is {voters}"),
         _ => return,
@@ -151,6 +151,22 @@ pub(super) fn check_contacts(facts: &Facts, report: &mut Report) {
     for peer in peers.iter().filter(|peer| facts.server(&peer.id).is_none()) {
         let cause = format!("server {} is in the Raft configuration, but gossip does not know it", peer.id);
         report.add(&SERVER_DOWN, &peer.address, cause);
+    }
+}
+
+/// Call it after [`check_contacts`].
+pub(super) fn check_tolerance(facts: &Facts, report: &mut Report) {
+    let voters = facts.voters();
+    let up = voters.iter().filter(|id| facts.server(id).is_some_and(is_up)).count();
+    if !facts.has_leader() || up != voters.len() / 2 + 1 || up == voters.len() {
+        return;
+    }
+
+    let is_missing = |finding: &&mut Finding| [SERVER_DOWN.code, SERVER_UNREACHABLE.code].contains(&&*finding.code);
+    for finding in report.findings.iter_mut().filter(is_missing) {
+        let count = voters.len();
+        finding.cause =
+            format!("{}. With {up} of {count} voters, the cluster survives no further failure", finding.cause);
     }
 }
 

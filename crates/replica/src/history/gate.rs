@@ -67,6 +67,9 @@ impl Replica {
         {
             self.histories.is_dismissed = sent.dismissed.contains(&self.me);
         }
+        if is_own && hello.is_some_and(|hello| hello.is_stopping) && self.configuration().votes(from) {
+            self.tasks.server_stops(from, now);
+        }
         if hello.is_some_and(|hello| hello.asks) {
             self.answer_hello(parcel, now);
         }

@@ -33,6 +33,8 @@ pub(super) struct Hello {
     pub lacks_data: bool,
     /// The sender stays out, because it has seen another history serve.
     pub defers: bool,
+    /// The sender was told to stop.
+    pub is_stopping: bool,
     pub last_term: u64,
     /// The lineage of all stored entries. It is costly, so only servers of another history get it.
     pub stored: Option<Lineage>,

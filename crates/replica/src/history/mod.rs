@@ -101,6 +101,14 @@ struct Rival {
     description: String,
 }
 
+/// Why a hello is sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Question,
+    Answer,
+    Stop,
+}
+
 /// This server has given up its history, and still has its files.
 #[derive(Debug)]
 pub(crate) struct Departure {
@@ -441,6 +449,7 @@ impl Replica {
             followers,
             lacks_data: self.awaits_repair() || self.configuration().peers.is_empty(),
             defers: self.histories.stays_out && self.histories.rivals().any(|(_, rival)| rival.has_served),
+            is_stopping: false,
             last_term: self.node.raft.raft_log.last_term(),
             stored: is_for_rival.then(|| self.stored_lineage()),
         };
@@ -470,7 +479,18 @@ impl Replica {
 
         self.histories.has_company = !servers.is_empty();
         for (number, peer) in servers {
-            let parcel = self.hello(number, true, now);
+            let parcel = self.hello(number, Purpose::Question, now);
+            self.post(number, peer, parcel, None);
+        }
+    }
+
+    /// Tells the other servers that this one was told to stop. If it does not return soon, it loses its vote.
+    pub fn announce_stop(&mut self, now: Moment) {
+        let mut others = self.configuration().peers.clone();
+        others.remove(&self.me);
+
+        for (number, peer) in others {
+            let parcel = self.hello(number, Purpose::Stop, now);
             self.post(number, peer, parcel, None);
         }
     }
@@ -486,7 +506,7 @@ impl Replica {
 
     fn answer_hello(&mut self, question: &RaftMessage, now: Moment) {
         let number = question.message.from;
-        let mut parcel = self.hello(number, false, now);
+        let mut parcel = self.hello(number, Purpose::Answer, now);
         if parcel.cluster == 0 {
             parcel.cluster = question.cluster;
         }
@@ -494,9 +514,10 @@ impl Replica {
         self.post(number, peer, parcel, None);
     }
 
-    fn hello(&mut self, to: u64, asks: bool, now: Moment) -> RaftMessage {
+    fn hello(&mut self, to: u64, purpose: Purpose, now: Moment) -> RaftMessage {
         let Account { configuration, hello, .. } = self.account(self.histories.is_rival(to), now);
-        let note = HistoryNote(configuration.lineage.tip(), Some(Box::new(Hello { asks, ..hello })));
+        let hello = Hello { asks: purpose == Purpose::Question, is_stopping: purpose == Purpose::Stop, ..hello };
+        let note = HistoryNote(configuration.lineage.tip(), Some(Box::new(hello)));
 
         // Compat: older servers know no other types of messages. They ignore this one.
         let mut message = Message { to, from: self.me, term: 1, ..Message::default() };

@@ -57,8 +57,6 @@ pub struct ServerMember {
     pub read_replica: bool,
     /// It was started with `-bootstrap`.
     pub bootstrap: bool,
-    /// Its `bootstrap_expect`; zero if it advertises none.
-    pub expected_servers: usize,
     /// The highest feature level that its version supports.
     pub level: Level,
     /// Curule's own version and commit; empty if it advertises none.

@@ -315,9 +315,9 @@ impl Tasks {
         self.membership.meet(members, configuration);
     }
 
-    /// Call it in each turn, on followers, too.
-    pub(crate) fn count_voters(&mut self, configuration: &Configuration, now: Moment) {
-        self.membership.count_voters(configuration, now);
+    /// Called when a server says that it was told to stop, on followers, too.
+    pub(crate) fn server_stops(&mut self, number: u64, now: Moment) {
+        self.membership.note_stop(number, now);
     }
 
     /// Called when the gossip members have changed. `count` is the size of the pool.

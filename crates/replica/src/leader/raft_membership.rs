@@ -1,30 +1,28 @@
 //! Which servers belong to the raft cluster, and which of them vote.
 //!
 //! Invariants:
-//! - A failed server remains a voter until a replacement has been promoted, or until it has been down for
-//!   `autopilot.dead_server_last_contact_threshold`. The cluster therefore has a leader whenever a majority of its
-//!   servers is running.
+//! - A failed server keeps its vote for `autopilot.dead_server_last_contact_threshold`, so that it counts as soon as it
+//!   returns. It loses it sooner if the cluster then tolerates more failures, or if the operator has stopped it.
 //! - Removing a server never reduces the number of failures that the cluster tolerates. If the others would have no
 //!   majority without it, even a server that left stays in the configuration until one of them returns.
 //! - A new server votes after it was healthy for the stabilization time. One that was a server of this cluster before,
 //!   or that replaces one, votes as soon as it has caught up.
 //! - The leader never removes itself. At most one change is under way.
 
-mod growth;
-
 use std::collections::{BTreeMap, BTreeSet};
 
 use state::autopilot::Config;
 
-use self::growth::Growth;
 use super::autopilot::{ServerFacts, Stability};
 use super::member::{Admission, Member, Status, distinct_servers};
-use crate::{Change, Configuration, Moment, Peer};
+use crate::{Change, Configuration, Moment, Peer, number_of};
 
 /// A server that has not responded for this long is considered down.
 const SILENT_NS: i64 = 1_000_000_000;
 /// A running server that was removed is added again only after this, so that the operator sees the removal.
 const READMIT_NS: i64 = 3_000_000_000;
+/// Gossip gives a server up within this time after its stop. A later failure has another cause.
+const STOP_NS: i64 = 60_000_000_000;
 
 /// What to do next.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,7 +60,8 @@ pub(super) struct RaftMembership {
     joined: BTreeSet<String>,
     /// The ids of servers that rejoined the configuration after leaving, but that gossip still reports as left.
     returned: BTreeSet<String>,
-    growth: Growth,
+    /// When each server has last said that it was told to stop, by raft id.
+    stops: BTreeMap<u64, Moment>,
 }
 
 impl RaftMembership {
@@ -79,6 +78,7 @@ impl RaftMembership {
         };
         self.names.retain(|id, _| is_known(id));
         self.voted.retain(is_known);
+        self.stops.retain(|number, _| configuration.peers.contains_key(number));
         let members = distinct_servers(members, configuration);
         let has_left = |id: &String| {
             members.iter().any(|member| member.status == Status::Left && member.id.eq_ignore_ascii_case(id))
@@ -96,9 +96,8 @@ impl RaftMembership {
         self.voted.extend(voters.map(|peer| peer.id.clone()));
     }
 
-    /// Call this in each turn, on followers too.
-    pub(super) fn count_voters(&mut self, configuration: &Configuration, now: Moment) {
-        self.growth.note(configuration.voters(), now);
+    pub(super) fn note_stop(&mut self, number: u64, now: Moment) {
+        self.stops.insert(number, now);
     }
 
     fn is_trusted(&self, id: &str) -> bool {
@@ -219,24 +218,24 @@ impl RaftMembership {
         Some(Step::Change(Change::Remove(server.id.clone())))
     }
 
-    /// Whether two voters are gone, and new ones have made up for them. Removing only one would gain nothing.
-    fn has_replaced_pair(&self, servers: &[ServerFacts], config: &Config, now: Moment) -> bool {
+    /// Whether a smaller majority would do without the voters that have been gone since then.
+    fn gains_without_the_gone(&self, servers: &[ServerFacts], is_lasting: impl Fn(Moment) -> bool) -> bool {
         let voters = servers.iter().filter(|server| server.votes());
-        let healthy = voters.clone().filter(|server| server.healthy).count();
-        let expected = voters.clone().map(|server| server.expected_servers).max().unwrap_or(0);
+        let is_gone =
+            |server: &&ServerFacts| self.servers.get(&server.id).and_then(|it| it.gone_since).is_some_and(&is_lasting);
+        let remaining = voters.clone().filter(|server| !is_gone(server)).count();
 
-        let gone_since = voters.filter_map(|server| self.servers.get(&server.id)?.gone_since);
-        let gone = gone_since.filter(|since| now >= since.after_ns(config.server_stabilization_time.0)).count();
-
-        gone >= 2 && self.growth.former_size(expected, now).is_some_and(|size| healthy >= size)
+        remaining / 2 < voters.count() / 2
     }
 
     fn remove_dead(&mut self, servers: &[ServerFacts], config: &Config, patience_ns: i64, now: Moment) -> Option<Step> {
         let voters = servers.iter().filter(|server| server.votes()).count();
         // At most a minority is removed, and never so many that fewer than `min_quorum` are left.
         let a_voter_may_go = voters > 2 && u64::try_from(voters).unwrap_or(u64::MAX) > config.min_quorum;
-        // With an even number of voters, a majority remains a majority after any one voter is removed.
-        let has_spare = voters.is_multiple_of(2) || self.has_replaced_pair(servers, config, now);
+        // A server that is only restarting returns within this time.
+        let is_lasting = |since: Moment| now >= since.after_ns(config.server_stabilization_time.0);
+        let gains = self.gains_without_the_gone(servers, is_lasting);
+
         for server in servers.iter().filter(|server| !server.is_leader) {
             let memory = self.servers.get(&server.id).cloned().unwrap_or_default();
             let Some(gone_since) = memory.gone_since else { continue };
@@ -252,8 +251,10 @@ impl RaftMembership {
                 }
                 continue;
             }
-            // A server that is only restarting returns within this time.
-            let is_given_up = has_spare && now >= gone_since.after_ns(config.server_stabilization_time.0);
+
+            let was_stopped =
+                self.stops.get(&number_of(&server.id)).is_some_and(|at| gone_since < at.after_ns(STOP_NS));
+            let is_given_up = (gains || was_stopped) && is_lasting(gone_since);
             let is_due = if server.votes() { (is_over || is_given_up) && a_voter_may_go } else { is_over };
             if is_due {
                 return Some(Step::Change(Change::Remove(server.id.clone())));

@@ -41,7 +41,6 @@ pub(crate) fn server(name: &str) -> Member {
         grpc_ports: Default::default(),
         read_replica: false,
         bootstrap: false,
-        expected_servers: 0,
         admission: Admission::New,
     };
     Member { address, server: Some(server), ..client(name) }

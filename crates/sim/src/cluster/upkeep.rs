@@ -345,7 +345,6 @@ impl World {
                 grpc_ports: Default::default(),
                 read_replica: false,
                 bootstrap: false,
-                expected_servers: 0,
                 level,
                 build,
                 admission,

@@ -31,7 +31,6 @@ impl Watch {
         let before = failure_tolerance(&facts);
         self.stability.note(&facts, at(seconds), GoTime::from_unix(seconds, 0));
         self.membership.meet(&self.scene.members, &self.scene.servers);
-        self.membership.count_voters(&self.scene.servers, at(seconds));
         let step = self.membership.decide(&facts, &self.stability, &self.config, PATIENCE * SECOND, at(seconds));
         let step = step?;
         let name = |id: &str| facts.iter().find(|server| server.id == id).map(|server| server.name.clone());
@@ -62,21 +61,6 @@ impl Watch {
             }
         }
         Some(said)
-    }
-
-    /// Another leader promotes these servers, and this one then takes over.
-    fn sees_promoted(&mut self, names: &[&str]) {
-        self.membership.count_voters(&self.scene.servers, at(0));
-        for name in names {
-            let peer = Peer { id: id(name), address: address(&server(name)), voter: true };
-            self.scene.members.push(server(name));
-            self.scene
-                .progress
-                .insert(number_of(&peer.id), Progress { last_index: 1000, silent_ns: Some(0), sender: None });
-            self.scene.servers.apply(1, &Change::Put(peer));
-            self.membership.count_voters(&self.scene.servers, at(0));
-        }
-        self.membership.lead();
     }
 
     /// The number of voters a minute after these servers have failed.
@@ -386,25 +370,21 @@ fn a_running_server_that_was_removed_returns_after_a_pause() {
 }
 
 #[test]
-fn two_replaced_servers_lose_their_votes_under_the_next_leader_too() {
-    let grown = || {
-        let mut watch = Watch::over(&["a", "b", "c"]);
-        watch.sees_promoted(&["d", "e"]);
-        watch
-    };
-    assert_eq!(grown().voters_without(&["b", "c"], 100), 3);
-    assert_eq!(grown().voters_without(&["b"], 100), 5, "four voters tolerate no more failures");
-    assert_eq!(grown().voters_without(&["b", "c"], 3600), 5, "it has become a cluster of five");
-    assert_eq!(Watch::over(&["a", "b", "c", "d", "e"]).voters_without(&["b", "c"], 100), 5);
+fn failed_servers_lose_their_votes_if_the_cluster_then_tolerates_more() {
+    let five = || Watch::over(&["a", "b", "c", "d", "e"]);
+    assert_eq!(five().voters_without(&["b", "c"], 100), 3);
+    assert_eq!(five().voters_without(&["b"], 100), 5, "four voters tolerate no more failures");
+
+    let seven = || Watch::over(&["a", "b", "c", "d", "e", "f", "g"]);
+    assert_eq!(seven().voters_without(&["b", "c", "d"], 100), 5);
 }
 
 #[test]
-fn a_leader_that_has_joined_as_the_fifth_goes_by_bootstrap_expect() {
-    for (expected, voters) in [(3, 3), (5, 5), (0, 5)] {
-        let mut watch = Watch::over(&["a", "b", "c", "d"]);
-        watch.scene.members[1].server.as_mut().unwrap().expected_servers = expected;
-        watch.sees_promoted(&["e"]);
-        assert_eq!(watch.voters_without(&["b", "c"], 100), voters);
+fn a_server_that_was_stopped_loses_its_vote_unless_that_was_long_ago() {
+    for (stopped, voters) in [(95, 2), (10, 3)] {
+        let mut watch = Watch::over(&["a", "b", "c"]);
+        watch.membership.note_stop(number_of(&id("b")), at(stopped));
+        assert_eq!(watch.voters_without(&["b"], 100), voters);
     }
 }
 

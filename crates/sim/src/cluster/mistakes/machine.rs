@@ -121,7 +121,6 @@ impl Machine {
             grpc_ports: Default::default(),
             read_replica: false,
             bootstrap: false,
-            expected_servers: 0,
             level: Level::LATEST,
             build: String::new(),
             admission,
