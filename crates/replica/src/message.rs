@@ -242,15 +242,15 @@ fn read_entry(reader: &mut Reader<'_>) -> Option<Entry> {
 pub(crate) fn read_change(bytes: &[u8]) -> Option<ConfChange> {
     let mut change = ConfChange::default();
     let mut rest = Reader(bytes);
-    let mut last = 0;
+    let mut seen = 0_u32;
     while !rest.0.is_empty() {
         let key = rest.byte()?;
-        let field = key >> 3;
-        // Each field once, in order.
-        if field <= last {
+        let field = 1 << (key >> 3);
+        // Each field once. The library writes the first one last.
+        if seen & field != 0 {
             return None;
         }
-        last = field;
+        seen |= field;
         match key {
             0x08 => change.id = varint(&mut rest)?,
             0x10 => change.set_change_type(match varint(&mut rest)? {
@@ -352,6 +352,16 @@ mod tests {
         meta.set_conf_state(configuration.conf_state());
         let parcel = RaftMessage { cluster: 5, message, configuration: Some(configuration), history: None };
         assert_eq!(decode(&bytes(&parcel)), Some(parcel));
+    }
+
+    #[test]
+    fn a_dismissal_is_read_as_the_library_writes_it() {
+        use protobuf::Message as _;
+        let change = Change::Dismiss("b".into()).to_raft();
+        let written = change.write_to_bytes().unwrap();
+
+        assert_eq!(read_change(&written), Some(change));
+        assert_eq!(read_change(&written.repeat(2)), None);
     }
 
     #[test]
