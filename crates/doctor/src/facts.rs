@@ -21,6 +21,8 @@ pub struct Facts {
     pub clients: Vec<Client>,
     /// How many live client agents are too old to report findings.
     pub older_clients: usize,
+    /// How many live client agents use each history, by its ID.
+    pub agents_by_history: std::collections::BTreeMap<String, usize>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -172,6 +174,8 @@ pub struct ServerFacts {
     /// Raft's configuration.
     pub peers: Vec<Peer>,
     pub troubles: Vec<Trouble>,
+    /// Its own history and those that it has met. Empty if it has met none.
+    pub histories: Vec<History>,
     /// `None` unless it leads and the caller may see them.
     pub leader: Option<LeaderFacts>,
 }
@@ -182,6 +186,18 @@ pub struct Peer {
     pub id: String,
     pub address: String,
     pub is_voter: bool,
+}
+
+/// A `replica::History`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct History {
+    pub id: String,
+    /// The RPC address of a server that has it.
+    pub server: String,
+    pub voters: usize,
+    pub has_leader: bool,
+    pub has_own_writes: bool,
 }
 
 /// A `server::Trouble`.

@@ -131,7 +131,7 @@ pub(crate) const QUORUM_LOST: Kind = Kind {
     summary: "Too few servers answer to elect a leader",
     remedy: "Start the missing servers, or repair the network. Only if they are gone for good, recover with \
              peers.json.",
-    manual: "docs/cluster/clusters.md#recover-from-a-lost-majority",
+    manual: "docs/operate/recovery.md#a-majority-is-lost",
     is_logged_elsewhere: false,
 };
 
@@ -151,7 +151,7 @@ pub(crate) const SEVERAL_LEADERS: Kind = Kind {
     summary: "Several servers act as the leader",
     remedy: "If this lasts, there are two clusters. Save a snapshot of each, and delete no data directory. Servers \
              from 0.9.2 on report histories_differ, with the command that decides.",
-    manual: "docs/operate/disks.md#two-histories",
+    manual: "docs/operate/recovery.md#servers-have-different-histories",
     is_logged_elsewhere: false,
 };
 
@@ -159,9 +159,9 @@ pub(crate) const HISTORIES_DIFFER: Kind = Kind {
     code: "histories_differ",
     severity: Critical,
     summary: "Servers have different histories, and stay apart",
-    remedy: "Decide which history stays. Run operator raft discard-history on each server of the other side, as the \
+    remedy: "Decide which history stays. Run operator raft discard-history on each server of the other one, as the \
              cause shows. Those servers set their files aside. Delete no data directory.",
-    manual: "docs/operate/disks.md#two-histories",
+    manual: "docs/operate/recovery.md#servers-have-different-histories",
     is_logged_elsewhere: true,
 };
 
@@ -171,7 +171,7 @@ const ENTRIES_DISCARDED: Kind = Kind {
     summary: "A server has writes that the cluster may lack",
     remedy: "Make an archive with snapshot extract, compare it with snapshot diff, and restore what you need. Then \
              move a set-aside directory out of raft, or delete it.",
-    manual: "docs/operate/disks.md#discarded-entries",
+    manual: "docs/cluster/histories.md#discarded-entries",
     is_logged_elsewhere: true,
 };
 
@@ -540,7 +540,7 @@ pub(crate) const EXPELLED_WITH_WRITES: Kind = Kind {
     summary: "This server was expelled, and has writes that the cluster lacks",
     remedy: "Stop its agent, and save them with `snapshot extract DATA_DIR discarded.snap`. Keep the data directory \
              until you have restored what you need.",
-    manual: "docs/operate/disks.md#discarded-entries",
+    manual: "docs/cluster/histories.md#discarded-entries",
     ..EXPELLED
 };
 
@@ -551,7 +551,7 @@ pub(crate) const SERVER_LEFT_OUT: Kind = Kind {
     remedy: "If it is gone, or was expelled before, expel it. To let it back in, run `cluster join` there, with an \
              invitation from `cluster invite -server -node=NAME -replace`. If the survivors are gone, recover with a \
              peers.json that lacks them.",
-    manual: "docs/cluster/clusters.md#recover-from-a-lost-majority",
+    manual: "docs/operate/recovery.md#a-majority-is-lost",
     is_logged_elsewhere: false,
 };
 

@@ -2,7 +2,7 @@
 
 use crate::facts::{
     AgentFacts, Answer, Backup, Certificate, Client, Clock, Contact, Datacenter, Facts, Follower, Gateways, Gossip,
-    LeaderFacts, Peer, Peering, Process, Replication, Server, ServerFacts, Token, Trouble,
+    History, LeaderFacts, Peer, Peering, Process, Replication, Server, ServerFacts, Token, Trouble,
 };
 use crate::{Report, Status, examine};
 
@@ -439,5 +439,47 @@ fn two_histories_come_first_and_replace_other_advice() {
     for report in [both_lead, none_leads] {
         assert_eq!(report.findings[0].severity, Status::Critical);
         assert!(report.findings[1].remedy.starts_with("Deal with histories_differ first"));
+    }
+}
+
+/// `s1` and `s2` have one history, and `s3` has another. Each is given as its voters, leader, own writes and agents.
+fn advice(first: (usize, bool, bool, usize), second: (usize, bool, bool, usize)) -> crate::Finding {
+    let mut facts = healthy();
+    let of_servers = [("aaaa", first), ("aaaa", first), ("bbbb", second)];
+    facts.agents_by_history = of_servers.map(|(id, (.., agents))| (id.to_owned(), agents)).into();
+
+    for (n, (id, (voters, has_leader, has_own_writes, _))) in (1..).zip(of_servers) {
+        let history = History { id: id.into(), server: format!("10.0.0.{n}:8300"), voters, has_leader, has_own_writes };
+        server(&mut facts, n).histories = vec![history];
+        server(&mut facts, n).troubles = trouble("histories_differ", "10.0.0.9:8300");
+    }
+
+    let mut findings = examine(&facts).findings;
+    assert_eq!(findings.len(), 1, "{findings:?}");
+    findings.remove(0)
+}
+
+#[test]
+fn two_histories_get_one_table_and_one_command() {
+    let finding = advice((3, false, true, 0), (1, true, true, 4));
+
+    let table = "there are 2 histories:
+  History           Leader  Agents  Own writes  Voters  Servers
+  bbbb              yes     4       yes         1       s3
+  aaaa              no      0       yes         3       s1, s2";
+    assert_eq!(finding.cause, table);
+    assert!(finding.remedy.contains("on s1, s2:\n  curule operator raft discard-history -follow=10.0.0.3:8300\n"));
+}
+
+#[test]
+fn the_command_keeps_the_history_that_serves() {
+    for (first, second, kept) in [
+        ((3, true, true, 0), (1, true, false, 1), "To keep bbbb"),
+        ((3, false, false, 9), (1, true, true, 0), "To keep aaaa"),
+        ((5, false, true, 9), (1, true, false, 0), "To keep bbbb"),
+        ((3, true, false, 0), (1, true, true, 0), "To keep bbbb"),
+        ((5, false, true, 0), (2, false, false, 0), "No history has a majority"),
+    ] {
+        assert!(advice(first, second).remedy.starts_with(kept), "{first:?} {second:?}");
     }
 }

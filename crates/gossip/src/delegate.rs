@@ -44,6 +44,10 @@ pub trait Delegate {
     fn merge_remote_state(&mut self, now: Now, state: &[u8], join: bool, outputs: &mut Vec<Output>);
     /// Decides whether this set of members may be merged with ours. The error says why not.
     fn allow_merge(&mut self, peers: &[Node]) -> Result<(), String>;
+    /// Whether it is normal that another member's join is refused. That member logs the failure itself.
+    fn expects_early_joins(&self) -> bool {
+        false
+    }
     /// Decides whether this member may be in the pool.
     fn allow_alive(&mut self, peer: &Node) -> Result<(), String>;
     /// The members of a push/pull that belong to another pool, by name. Fails if the sender itself does.

@@ -94,7 +94,7 @@ pub enum Step {
         wish: BootstrapRequest,
     },
     /// Bootstrap this cluster locally.
-    Found(Configuration),
+    Found(Box<Configuration>),
     Over(BootstrapOutcome),
 }
 
@@ -166,7 +166,7 @@ impl Attempt {
             Stage::Gather(promise, given) => ask(*given, BootstrapRequest::Promise(*promise)),
             Stage::GiveBack(promise, left, _) => ask(left - 1, BootstrapRequest::Release(*promise)),
             Stage::Found(promise) => {
-                Step::Found(Configuration::founding(promise.cluster, self.servers.iter().cloned()))
+                Step::Found(Box::new(Configuration::founding(promise.cluster, self.servers.iter().cloned())))
             }
             Stage::Over(founding) => Step::Over(founding.clone()),
         }

@@ -106,7 +106,7 @@ impl Server {
         match ask(&self.shared.config, address, BootstrapRequest::BootstrapStatus).await {
             Ok(other) if other.is_member && other.cluster == own => Admission::Returning,
             Ok(other) if other.cluster == 0 && self.shared.position.borrow().identity.is_outnumbered => {
-                Admission::Refused("a larger side of this cluster is serving; see `curule doctor`".to_owned())
+                Admission::Refused("a larger history of this cluster is serving; see `curule doctor`".to_owned())
             }
             Ok(other) if other.cluster == 0 || other.cluster == own => Admission::New,
             Ok(other) if other.is_member => {

@@ -251,6 +251,8 @@ pub(crate) struct Shared {
     is_withheld: AtomicBool,
     /// The names of expelled servers with writes that this cluster lacks, and when each has last said so.
     stranded: Mutex<BTreeMap<String, Moment>>,
+    /// See [`Replica::histories`].
+    histories: Mutex<Vec<replica::History>>,
     /// Rises when a turn begins, and when it ends.
     turn_edges: AtomicU64,
     /// Cancelled when the replica has stopped for good.
@@ -376,7 +378,7 @@ pub(crate) enum Request {
         answer: oneshot::Sender<Result<(), Error>>,
     },
     Found {
-        configuration: Configuration,
+        configuration: Box<Configuration>,
         answer: oneshot::Sender<Result<(), Error>>,
     },
     /// The current members of the gossip pool.
@@ -524,6 +526,7 @@ impl Server {
             is_out: AtomicBool::new(false),
             is_withheld: AtomicBool::new(false),
             stranded: Mutex::default(),
+            histories: Mutex::default(),
             turn_edges: AtomicU64::new(0),
             has_failed: CancellationToken::new(),
             state_bytes: AtomicU64::new(0),

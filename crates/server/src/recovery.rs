@@ -85,6 +85,12 @@ impl Server {
         self.await_answer(done).await?
     }
 
+    /// This server's history, and the others that it has met. Empty if it has met none.
+    #[must_use]
+    pub fn histories(&self) -> Vec<replica::History> {
+        self.shared.histories.lock().clone()
+    }
+
     /// Describes this server's log for [`Server::note_expelled_history`].
     pub async fn stored_history(&self) -> Option<Vec<u8>> {
         let (answer, told) = tokio::sync::oneshot::channel();

@@ -20,10 +20,24 @@ const MEMBER_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The retry interval varies randomly by up to this fraction.
 const JITTER: f64 = 0.2;
 
+/// Why no member was reached.
+#[derive(Debug)]
+pub(crate) struct JoinFailure {
+    pub text: String,
+    /// A member has answered, and belongs to another cluster.
+    pub is_other_cluster: bool,
+}
+
+impl From<String> for JoinFailure {
+    fn from(text: String) -> Self {
+        JoinFailure { text, is_other_cluster: false }
+    }
+}
+
 impl Pool {
     /// Returns the number of members reached; fails if none was reached.
     pub(super) async fn join(&self, addresses: &[String]) -> Result<usize, String> {
-        self.join_any(addresses, Vec::new()).await
+        self.join_any(addresses, Vec::new()).await.map_err(|failure| failure.text)
     }
 
     /// The same for the addresses of the configuration, which may name cloud providers. Those of the API may not: a
@@ -31,10 +45,10 @@ impl Pool {
     pub(super) async fn join_configured(&self, addresses: &[String]) -> Result<usize, String> {
         let mut errors = Vec::new();
         let addresses = discovered(addresses, &mut errors).await;
-        self.join_any(&addresses, errors).await
+        self.join_any(&addresses, errors).await.map_err(|failure| failure.text)
     }
 
-    async fn join_any(&self, addresses: &[String], mut errors: Vec<String>) -> Result<usize, String> {
+    pub(super) async fn join_any(&self, addresses: &[String], mut errors: Vec<String>) -> Result<usize, JoinFailure> {
         let mut peers = Vec::new();
         for written in addresses {
             match resolve(written, self.port()).await {
@@ -43,9 +57,11 @@ impl Pool {
             }
         }
         let mut reached = 0;
+        let mut is_other_cluster = false;
         if !peers.is_empty() {
             let joined = self.join_peers(peers).await?;
             reached = joined.reached;
+            is_other_cluster = joined.has_met_other_pool;
             errors.extend(joined.errors.into_iter().map(|(_, line)| line));
         }
         if reached > 0 {
@@ -53,7 +69,7 @@ impl Pool {
         }
         let (count, word) = (errors.len(), if errors.len() == 1 { "error" } else { "errors" });
         let lines: String = errors.iter().map(|error| format!("\t* {error}\n")).collect();
-        Err(format!("{count} {word} occurred:\n{lines}\n"))
+        Err(JoinFailure { text: format!("{count} {word} occurred:\n{lines}\n"), is_other_cluster })
     }
 
     /// Retries until a member is reached or the attempts are exhausted.

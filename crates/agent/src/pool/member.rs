@@ -362,6 +362,10 @@ impl Pool {
         let _ = self.shared.handle.run(evict).await;
     }
 
+    pub(super) async fn give_up_servers(&self) {
+        let _ = self.shared.handle.run(Serf::give_up_servers).await;
+    }
+
     pub(super) async fn leave(&self) {
         let (sender, left) = oneshot::channel();
         let waiting = Arc::clone(&self.shared.waiting);

@@ -6,7 +6,6 @@
 //! Invariants: reading the member list never blocks, and every member event updates it. A keyring change is written to
 //! its file before it is acknowledged.
 
-pub(crate) mod allegiance;
 mod coordinates;
 pub(crate) mod datacenters;
 mod gateways;
@@ -14,6 +13,7 @@ mod join;
 mod keys;
 mod member;
 mod migration;
+pub(crate) mod pin;
 pub(crate) mod probe;
 mod record;
 mod rejoin;
@@ -24,24 +24,27 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use cluster::route::servers::Pin;
 use futures_util::FutureExt as _;
 use gossip::io::Peer;
 use gossip::memberlist;
 use gossip::serf::consul::{self, AgentTags, Migrating, PoolKind, ServerTags};
-use gossip::serf::identity::{Allegiance, Identity};
+use gossip::serf::identity::Identity;
 use gossip::serf::member::{MemberStatus, Tags};
 use net::gateways::Gateways;
 use state::coordinate::Coord;
 use tokio::sync::{Notify, mpsc, watch};
 
-use self::allegiance::Saved;
+use self::join::JoinFailure;
 pub(crate) use self::join::resolve_servers;
 pub use self::keys::{KeyringOperation, KeyringResponse};
 pub(crate) use self::member::DirectPacket;
 use self::member::Pool;
 use self::migration::appearance;
+use self::pin::Saved;
 use self::tags::{adjusted, identity_of, set_identity, set_side};
 use crate::Agent;
 
@@ -154,7 +157,9 @@ pub(crate) struct Pools {
     /// What a server announces.
     identity: watch::Sender<Identity>,
     /// What a client agent followed before its restart.
-    saved: Allegiance,
+    saved: Pin,
+    /// The operator has joined this server to another cluster. It announces none until it has a leader.
+    hides_cluster: AtomicBool,
 }
 
 /// Events that the pools send to the agent.
@@ -209,11 +214,11 @@ impl Agent {
     pub async fn start_gossip(&self, settings: GossipSettings) -> Result<(), String> {
         let (told, events) = mpsc::channel(EVENTS_MAX);
         let migrating = self.cluster().server().and_then(|server| appearance(server.stage(), 0));
-        let Saved { allegiance: saved, servers: last_servers } =
-            if settings.server.is_none() { self.load_allegiance().await } else { Saved::default() };
+        let Saved { pin: saved, servers: last_servers } =
+            if settings.server.is_none() { self.load_pin().await } else { Saved::default() };
         let defers_rejoin = saved.cluster.is_some() && !settings.lan.join.addresses.is_empty();
         // The first gossip has the identity: client agents may know this server from another side.
-        let identity = self.server_identity().unwrap_or(Identity { cluster: saved.cluster, ..Identity::default() });
+        let identity = self.server_identity().unwrap_or_else(|| pin::announcement(saved));
         let tags = member::tags(&settings, PoolKind::Lan);
         let first_tags = adjusted(&tags, migrating, identity);
         let lan = Pool::enter(&settings, &settings.lan, first_tags, told.clone(), None, defers_rejoin).await?;
@@ -232,6 +237,7 @@ impl Agent {
             migrating: watch::Sender::new(migrating),
             identity: watch::Sender::new(identity),
             saved,
+            hides_cluster: AtomicBool::new(false),
         });
         if self.shared.pools.set(Arc::clone(&pools)).is_err() {
             return Err("gossip has already been started".to_owned());
@@ -264,11 +270,20 @@ impl Agent {
     }
 
     fn server_identity(&self) -> Option<Identity> {
-        Some(identity_of(&self.cluster().server()?.position().borrow()))
+        let view = self.cluster().server()?.position().borrow().clone();
+        let identity = identity_of(&view);
+        let Some(pools) = self.shared.pools.get() else { return Some(identity) };
+
+        pools.hides_cluster.fetch_and(view.leader.is_none(), Ordering::Relaxed);
+        Some(if pools.hides_cluster.load(Ordering::Relaxed) {
+            Identity { cluster: None, ..identity }
+        } else {
+            identity
+        })
     }
 
     /// What this client agent followed before its restart.
-    pub(crate) fn saved_allegiance(&self) -> Allegiance {
+    pub(crate) fn saved_pin(&self) -> Pin {
         self.shared.pools.get().map(|pools| pools.saved).unwrap_or_default()
     }
 
@@ -305,10 +320,9 @@ impl Agent {
         }
     }
 
-    /// Sets a client agent's tag with the ID of its cluster.
-    pub(crate) async fn gossip_cluster(&self, cluster: Option<u64>) {
+    /// Sets a client agent's tags with its cluster and its history.
+    pub(crate) async fn gossip_identity(&self, identity: Identity) {
         let Some(lan) = self.pool(false) else { return };
-        let identity = Identity { cluster, ..Identity::default() };
         if let Err(error) = lan.edit_tags(move |tags| set_identity(tags, identity)).await {
             tracing::debug!(target: "agent", error, "failed to change the gossip tags");
         }
@@ -402,6 +416,30 @@ impl Agent {
             self.shared.joined.notify_one();
         }
         Ok(reached)
+    }
+
+    /// Like [`Agent::join`] for the LAN pool, with the kind of the error.
+    pub(crate) async fn join_lan(&self, address: &str) -> Result<(), JoinFailure> {
+        let pool = self.pool(false).ok_or_else(|| JoinFailure::from(NO_POOL.to_owned()))?;
+        pool.join_any(&[address.to_owned()], Vec::new()).await?;
+
+        self.shared.joined.notify_one();
+        Ok(())
+    }
+
+    /// Gives up the servers of the own cluster, so that the one at this address accepts the join.
+    pub(crate) async fn change_cluster(&self, address: &str) -> Result<(), String> {
+        let pools = self.shared.pools.get().ok_or(NO_POOL)?;
+        if self.cluster().server().is_some() {
+            pools.hides_cluster.store(true, Ordering::Relaxed);
+            let migrating = *pools.migrating.borrow();
+            self.appear_as(migrating).await;
+        }
+
+        pools.lan.give_up_servers().await;
+        let joined = self.join_lan(address).await;
+        pools.hides_cluster.fetch_and(joined.is_ok(), Ordering::Relaxed);
+        joined.map_err(|failure| failure.text)
     }
 
     /// Marks a failed member as left: in the WAN pool if `wan` is set, otherwise in both pools.

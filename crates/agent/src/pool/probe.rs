@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// While there are two sides, an agent checks this often that its own has a running server.
+/// The interval and the time limit of a probe.
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// After a recovery, gossip takes many seconds to give up the lost servers. Only a refused connection shows sooner that

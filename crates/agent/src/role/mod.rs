@@ -5,4 +5,5 @@ mod client;
 mod following;
 mod membership;
 mod moves;
+mod order;
 mod servers;

@@ -63,6 +63,12 @@ fn show(invocation: &mut Invocation<'_>) -> Result<Status, CommandError> {
     Ok(report.status)
 }
 
+/// A line that begins with a space is a command or a row of a table, and is not wrapped.
+fn indented_line(line: &str) -> String {
+    let indent = " ".repeat(LABEL_WIDTH);
+    if line.starts_with(' ') { indent + line } else { wrapped(line, TEXT_WIDTH, &indent) }
+}
+
 /// The first line stands alone, because monitoring systems show only that.
 fn pretty(Report { status, datacenter, findings, unchecked, backups, .. }: &Report) -> String {
     let mut text = format!("{}: ", status.word().to_uppercase());
@@ -78,7 +84,7 @@ fn pretty(Report { status, datacenter, findings, unchecked, backups, .. }: &Repo
     for Finding { code, severity, node, summary, cause, remedy, manual } in findings {
         let _ = write!(text, "\n\n[{}] {}{summary} ({code})", severity.word(), prefix(node));
         for (label, value) in [("Cause:", cause), ("Remedy:", remedy), ("Manual:", manual)] {
-            let value = wrapped(value, TEXT_WIDTH, &" ".repeat(LABEL_WIDTH));
+            let value = value.lines().map(indented_line).collect::<Vec<_>>().join("\n");
             let _ = write!(text, "\n{:LABEL_WIDTH$}{}", format!("  {label}"), value.trim_start());
         }
     }

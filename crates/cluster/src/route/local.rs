@@ -143,18 +143,18 @@ impl LocalServer {
     /// The servers that this one may forward to.
     pub(super) fn expected(&self) -> Expected {
         let servers = self.raft_configuration().iter().filter_map(|peer| peer.address.parse().ok()).collect();
-        let side = if let Side::Of(side) = self.position().borrow().identity.side { Some(side) } else { None };
-        Expected { servers, side }
+        let history = if let Side::Of(id) = self.position().borrow().identity.side { Some(id) } else { None };
+        Expected { servers, history, refuses_stand_in: false }
     }
 
     /// Tells the detector of the other servers. Returns `false` if they are of no use for finding the leader.
     pub(super) fn list_peers(&self) -> bool {
-        let Expected { mut servers, side } = self.expected();
-        let is_of_use = side.is_some() && self.stage().is_none();
+        let Expected { mut servers, history, .. } = self.expected();
+        let is_of_use = history.is_some() && self.stage().is_none();
         servers.retain(|peer| is_of_use && peer.to_string() != self.config().address);
 
         let peers = &self.parts.peers;
-        peers.expect_side(side);
+        peers.expect_history(history);
         peers.follow(servers.into_iter().map(|peer| KnownServer::new(peer.to_string(), peer, true)).collect());
         is_of_use
     }

@@ -1,13 +1,14 @@
-//! Servers of two histories. The other rules take all servers for one cluster, so their advice could destroy a side.
+//! Servers of two histories. The other rules take all servers for one cluster, so their advice could destroy one.
 
 use std::collections::BTreeSet;
 
-use crate::Report;
+use super::history_table;
 use crate::facts::Facts;
 use crate::kinds::{
     AWAITING_REPAIR, HISTORIES_DIFFER, Kind, NO_LEADER, PEER_UNREACHABLE, QUORUM_LOST, SERVER_BEHIND, SERVER_DOWN,
     SERVER_LEFT_OUT, SERVER_NOT_MEMBER, SEVERAL_LEADERS, STATE_DIVERGED, TOO_FEW_SERVERS,
 };
+use crate::{Finding, Report};
 
 const MISLEADING: [&Kind; 11] = [
     &AWAITING_REPAIR,
@@ -39,12 +40,12 @@ pub(super) fn check_left_out(facts: &Facts, report: &mut Report) {
 }
 
 /// Call it after the other rules.
-pub(super) fn put_first(report: &mut Report) {
-    // A server has a trouble for each server of the other side. One of them says it all.
-    let mut apart = BTreeSet::new();
-    report.findings.retain(|finding| finding.code != HISTORIES_DIFFER.code || apart.insert(finding.node.clone()));
-    if apart.is_empty() {
-        return;
+pub(super) fn put_first(facts: &Facts, report: &mut Report) {
+    // Each server has a trouble for each server of another history. One finding says it all.
+    let troubles: Vec<_> = report.findings.extract_if(.., |finding| finding.code == HISTORIES_DIFFER.code).collect();
+    let Some(mut first) = troubles.into_iter().next() else { return };
+    if let Some((cause, remedy)) = history_table::describe(facts) {
+        first = Finding { node: String::new(), cause, remedy, ..first };
     }
 
     for finding in &mut report.findings {
@@ -53,5 +54,5 @@ pub(super) fn put_first(report: &mut Report) {
             HISTORIES_DIFFER.manual.clone_into(&mut finding.manual);
         }
     }
-    report.findings.sort_by_key(|finding| finding.code != HISTORIES_DIFFER.code);
+    report.findings.insert(0, first);
 }

@@ -4,6 +4,7 @@ mod agent;
 mod clients;
 mod clocks;
 mod histories;
+mod history_table;
 mod identities;
 mod leader;
 mod servers;
@@ -62,7 +63,7 @@ pub fn examine(facts: &Facts) -> Report {
     clocks::check(facts, &mut report);
     clients::check(facts, &mut report);
     histories::check_left_out(facts, &mut report);
-    histories::put_first(&mut report);
+    histories::put_first(facts, &mut report);
 
     report.findings.sort_by_key(|finding| Reverse(finding.severity));
     let without_findings = if report.unchecked.is_empty() { Status::Ok } else { Status::Unknown };

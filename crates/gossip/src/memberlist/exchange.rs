@@ -35,6 +35,21 @@ pub struct Joined {
     pub reached: usize,
     /// The peers that were not reached, each with an error to show.
     pub errors: Vec<(Peer, String)>,
+    /// One of them belongs to another pool.
+    pub has_met_other_pool: bool,
+}
+
+/// Why the state of another member was not merged.
+#[derive(Debug)]
+struct Unmerged {
+    text: String,
+    is_other_pool: bool,
+}
+
+impl From<String> for Unmerged {
+    fn from(text: String) -> Self {
+        Unmerged { text, is_other_pool: false }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -141,7 +156,7 @@ impl Memberlist {
         &mut self,
         turn: &mut Turn<'_, D>,
         join: JoinId,
-        mut last: Option<(Peer, Result<(), String>)>,
+        mut last: Option<(Peer, Result<(), Unmerged>)>,
     ) {
         loop {
             let Some(joining) = self.exchanges.joins.get_mut(&join) else { return };
@@ -149,7 +164,8 @@ impl Memberlist {
                 None => {}
                 Some((_, Ok(()))) => joining.result.reached += 1,
                 Some((peer, Err(error))) => {
-                    let line = format!("Failed to join {}: {error}", peer.address);
+                    let line = format!("Failed to join {}: {}", peer.address, error.text);
+                    joining.result.has_met_other_pool |= error.is_other_pool;
                     joining.result.errors.push((peer, line));
                 }
             }
@@ -166,7 +182,7 @@ impl Memberlist {
             if self.start_push_pull(turn, peer.clone(), Purpose::Join(join)) {
                 return;
             }
-            last = Some((peer, Err("too many exchanges are under way".to_owned())));
+            last = Some((peer, Err("too many exchanges are under way".to_owned().into())));
         }
     }
 
@@ -247,8 +263,11 @@ impl Memberlist {
                 // Always send our state, even if we refuse theirs: the peer checks it itself.
                 let message = self.reply(turn, theirs.join);
                 turn.outputs.push(Output::Answer { stream, message });
-                if let Err(error) = self.merge_state(turn, theirs) {
-                    self.complain(turn, Level::Error, || format!("Failed push/pull merge: {error} from={from}"));
+
+                let level =
+                    if theirs.join && turn.delegate.expects_early_joins() { Level::Debug } else { Level::Error };
+                if let Err(Unmerged { text: error, .. }) = self.merge_state(turn, theirs) {
+                    self.complain(turn, level, || format!("Failed push/pull merge: {error} from={from}"));
                 }
                 return;
             }
@@ -308,7 +327,7 @@ impl Memberlist {
             }
             Purpose::PushPull => {
                 let result = self.take_state(turn, reply, false, since);
-                if let Err(error) = result {
+                if let Err(Unmerged { text: error, .. }) = result {
                     self.complain(turn, Level::Error, || format!("Push/Pull with {} failed: {error}", to.name));
                 }
             }
@@ -325,25 +344,28 @@ impl Memberlist {
         reply: Result<Stream, String>,
         join: bool,
         since: Now,
-    ) -> Result<(), String> {
+    ) -> Result<(), Unmerged> {
         let took = turn.now.saturating_sub(since);
         turn.sample("memberlist.pushPullNode", took.as_secs_f64() * 1000.0);
         match reply? {
             // Our request decides whether this is a join, not the flag in the response.
             Stream::PushPull(theirs) => self.merge_state(turn, PushPull { join, ..theirs }),
-            Stream::Error(error) => Err(format!("remote error: {error}")),
-            Stream::Ping(_) | Stream::Ack(_) | Stream::User(_) => Err("the response is not a push/pull".to_owned()),
+            Stream::Error(error) => Err(format!("remote error: {error}").into()),
+            Stream::Ping(_) | Stream::Ack(_) | Stream::User(_) => {
+                Err("the response is not a push/pull".to_owned().into())
+            }
         }
     }
 
-    fn merge_state<D: Delegate>(&mut self, turn: &mut Turn<'_, D>, mut theirs: PushPull) -> Result<(), String> {
+    fn merge_state<D: Delegate>(&mut self, turn: &mut Turn<'_, D>, mut theirs: PushPull) -> Result<(), Unmerged> {
         self.verify_versions(&theirs.nodes)?;
         let peers: Vec<Node> = theirs.nodes.iter().filter_map(|node| self.as_node(node)).collect();
         if theirs.join {
             turn.delegate.allow_merge(&peers)?;
         }
 
-        let foreign = turn.delegate.foreign_members(&peers).inspect_err(|_| self.note_strangers(turn, &peers))?;
+        let foreign = turn.delegate.foreign_members(&peers).inspect_err(|_| self.note_strangers(turn, &peers));
+        let foreign = foreign.map_err(|text| Unmerged { text, is_other_pool: true })?;
         theirs.nodes.retain(|node| !foreign.contains(&node.name));
 
         self.merge(turn, theirs.nodes);

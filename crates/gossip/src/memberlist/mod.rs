@@ -52,7 +52,7 @@ use self::relay::Relays;
 use self::roster::Roster;
 use self::strangers::Strangers;
 use self::suspicion::Suspicion;
-use crate::delegate::{Delegate, Node};
+use crate::delegate::{Delegate, Node, NodeState};
 use crate::io::{ExchangeId, Input, Level, Now, Output, Peer};
 
 /// Identifies a broadcast about ourselves, so that a caller can wait until it was sent.
@@ -243,6 +243,17 @@ impl Memberlist {
         }
     }
 
+    /// Takes another member for dead, and does not announce that.
+    pub fn give_up<D: Delegate>(&mut self, delegate: &mut D, now: Now, name: &str, outputs: &mut Vec<Output>) {
+        self.suspicions.remove(name);
+
+        if let Some(known) = self.roster.get_mut(name).filter(|known| !known.gone()) {
+            known.node.state = NodeState::Dead;
+            known.changed = now;
+            delegate.left(now, &known.node, outputs);
+        }
+    }
+
     /// Announces our current metadata.
     pub fn update_node<D: Delegate>(
         &mut self,
@@ -312,7 +323,7 @@ impl Memberlist {
 
     /// The number of known members in this state.
     #[must_use]
-    pub fn count(&self, state: crate::delegate::NodeState) -> usize {
+    pub fn count(&self, state: NodeState) -> usize {
         self.roster.iter().filter(|entry| entry.node.state == state).count()
     }
 

@@ -403,6 +403,11 @@ impl Admission for WanAdmission {
         }
     }
 
+    /// A server that starts joins both pools at once.
+    fn expects_early_joins(&self) -> bool {
+        true
+    }
+
     fn join(&self, members: &[Member]) -> Result<(), String> {
         self.admit(members)?;
         let present = |member: &&Member| !matches!(member.status, MemberStatus::Left | MemberStatus::Failed);

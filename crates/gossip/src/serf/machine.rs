@@ -15,6 +15,7 @@ use super::config::Config;
 use super::coordinates::Coordinates;
 use super::event::{IncomingQueryId, QueryId};
 use super::events::EVENT_SIZE_MAX;
+use super::identity::is_server;
 use super::key::{KeyAnswer, KeyOperation};
 use super::member::{Member, MemberStatus, TAGS_MAX, Tags, encode_tags};
 use super::message::{DIRECT, Leave, Message};
@@ -343,6 +344,18 @@ impl Serf {
     pub fn evict(&mut self, now: Now, name: &str, address: SocketAddr, out: &mut Vec<Output>) {
         let mut list_out = Vec::new();
         self.list.evict(&mut self.pool, now, name, address, &mut list_out);
+        self.settle(now, list_out, out);
+    }
+
+    /// Takes the other servers for failed, without telling any member. The pool then merges with any cluster.
+    pub fn give_up_servers(&mut self, now: Now, out: &mut Vec<Output>) {
+        let servers = self.members().filter(|member| is_server(member) && member.name != self.pool.config.name);
+        let names: Vec<_> = servers.map(|server| server.name.clone()).collect();
+
+        let mut list_out = Vec::new();
+        for name in names {
+            self.list.give_up(&mut self.pool, now, &name, &mut list_out);
+        }
         self.settle(now, list_out, out);
     }
 

@@ -56,6 +56,11 @@ pub trait Admission: Send {
     fn join(&self, members: &[Member]) -> Result<(), String> {
         self.admit(members)
     }
+
+    /// Whether a member may ask to join before it can be admitted.
+    fn expects_early_joins(&self) -> bool {
+        false
+    }
 }
 
 /// Admits every member.

@@ -687,6 +687,10 @@ impl Delegate for Pool {
         self.admission.join(&members).inspect_err(|_| peers.iter().for_each(|peer| self.note_same_id(peer)))
     }
 
+    fn expects_early_joins(&self) -> bool {
+        self.admission.expects_early_joins()
+    }
+
     fn allow_alive(&mut self, peer: &Node) -> Result<(), String> {
         self.admission.admit(&[Member::candidate(peer)]).inspect_err(|_| self.note_same_id(peer))
     }

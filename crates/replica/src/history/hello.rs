@@ -49,7 +49,29 @@ pub(super) struct Account {
     pub hello: Hello,
 }
 
+/// What one server knows about a history, for the operator.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct History {
+    pub id: u64,
+    /// The RPC address of a server that has it.
+    pub server: String,
+    pub voters: usize,
+    pub has_leader: bool,
+    /// It may have writes of clients that another history lacks.
+    pub has_own_writes: bool,
+}
+
 impl Account {
+    pub(super) fn summary<'a>(&self, mut others: impl Iterator<Item = &'a Account>) -> History {
+        History {
+            id: self.configuration.history_id(),
+            server: self.address.clone(),
+            voters: self.configuration.voters(),
+            has_leader: self.hello.serves,
+            has_own_writes: others.any(|other| other.lacks_writes_of(self)),
+        }
+    }
+
     /// The entries that it has, committed or not.
     pub(super) fn log(&self) -> &Lineage {
         self.hello.stored.as_ref().unwrap_or(&self.configuration.lineage)
@@ -102,9 +124,12 @@ impl Account {
     }
 
     fn describe(&self, other: &Account) -> String {
-        let Configuration { cluster, peers, recovery, .. } = &self.configuration;
+        let Configuration { peers, recovery, .. } = &self.configuration;
         let voters: BTreeSet<_> = peers.values().filter(|peer| peer.voter).map(|peer| peer.address.as_str()).collect();
-        let mut parts = vec![format!("ID {cluster:016x}"), format!("voters {}", Vec::from_iter(voters).join(" "))];
+        let mut parts = vec![
+            format!("history {:016x}", self.configuration.history_id()),
+            format!("voters {}", Vec::from_iter(voters).join(" ")),
+        ];
 
         parts.extend(recovery.as_ref().map(|recovery| format!("peers.json at entry {}", recovery.index)));
         parts.push(if self.hello.serves { "has a leader" } else { "has no leader" }.to_owned());
@@ -113,7 +138,7 @@ impl Account {
         } else if other.lacks_writes_of(self) {
             format!("has its own writes of clients up to entry {}", self.log().written)
         } else {
-            "has no writes of clients that the other side lacks".to_owned()
+            "has no writes of clients that the other lacks".to_owned()
         });
         parts.join(", ")
     }

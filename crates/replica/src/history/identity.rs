@@ -2,8 +2,8 @@
 
 use super::memory::Abstention;
 use super::writes::is_lone;
-use crate::Replica;
 use crate::leadership::mix;
+use crate::{Configuration, Replica};
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Identity {
@@ -34,12 +34,27 @@ pub enum Side {
     Of(u64),
 }
 
+impl Configuration {
+    /// The ID that operators and agents see. That of a sole voter changes when it gets a second one, because its old
+    /// images can lead.
+    #[must_use]
+    pub fn history_id(&self) -> u64 {
+        if self.voters() == 1 { self.id_with_voters() } else { self.cluster }
+    }
+
+    fn id_with_voters(&self) -> u64 {
+        self.voter_numbers().fold(self.cluster, |id, voter| mix(id ^ voter))
+    }
+}
+
 impl Replica {
     #[must_use]
     pub fn identity(&self) -> Identity {
         let own = self.configuration();
-        let is_unused = own.voters() == 1 && own.lineage.written == 0 && is_lone(&self.state);
-        let is_blank = own.peers.is_empty() || is_unused || self.is_provisional();
+        // Agents alone do not make a new cluster real. It may only stand in for one whose servers start later.
+        let is_new = own.index == 0 || is_lone(&self.state) || self.is_provisional();
+        let is_unused = own.voters() == 1 && own.lineage.written == 0 && own.recovery.is_none() && is_new;
+        let is_blank = own.peers.is_empty() || is_unused;
 
         let serving = self.histories.rivals().map(|(_, rival)| &rival.account).filter(|other| other.hello.serves);
         let larger: Vec<_> =
@@ -48,7 +63,6 @@ impl Replica {
 
         // An old image has the ID of the cluster that has outgrown it, but other voters.
         let is_outgrown = larger.iter().any(|other| other.cluster == own.cluster);
-        let voters = own.voter_numbers().filter(|_| own.voters() == 1 || is_outgrown);
 
         // A server that still stays out may have been invited before its start.
         let is_left_out = matches!(own.memory.abstention, Abstention::LeftOut(_)) && !self.histories.stays_out
@@ -60,7 +74,7 @@ impl Replica {
         } else if self.repair.is_some() || !own.votes(self.me) {
             Side::Unknown
         } else {
-            Side::Of(voters.fold(own.cluster, |side, voter| mix(side ^ voter)))
+            Side::Of(if is_outgrown { own.id_with_voters() } else { own.history_id() })
         };
         let cluster = (!is_blank).then(|| own.origin());
         Identity { cluster, side, is_outgrown, is_outnumbered, is_left_out, is_copy: self.is_copy(), has_served }

@@ -23,8 +23,8 @@ use std::collections::BTreeMap;
 use raft::StateRole;
 use raft::eraftpb::{Message, MessageType};
 
-pub use self::hello::HistoryNote;
 use self::hello::{Account, Hello};
+pub use self::hello::{History, HistoryNote};
 pub use self::identity::{Identity, Side};
 pub use self::lineage::Lineage;
 use self::lineage::Tip;
@@ -186,6 +186,19 @@ impl Replica {
     pub fn rivals(&self) -> Vec<(Peer, String)> {
         let described = self.histories.rivals().filter(|(_, rival)| !rival.description.is_empty());
         described.map(|(peer, rival)| (peer.clone(), rival.description.clone())).collect()
+    }
+
+    /// The own history and those of the rivals. Empty if there is no other.
+    pub fn histories(&mut self, now: Moment) -> Vec<History> {
+        let described = self.histories.rivals().filter(|(_, rival)| !rival.description.is_empty());
+        let others: Vec<_> = described.map(|(_, rival)| rival.account.clone()).collect();
+        if others.is_empty() {
+            return Vec::new();
+        }
+
+        let own = self.account(true, now);
+        let rivals = others.iter().map(|other| other.summary([&own].into_iter()));
+        [own.summary(others.iter())].into_iter().chain(rivals).collect()
     }
 
     /// The configuration of this server's files, with the lineage of all their entries.

@@ -1,7 +1,8 @@
-//! The one rule for giving up a history, and the rule for staying out.
+//! When a server gives up its log: by an order, by the word of its own majority, or if nothing is lost. In all other
+//! cases it stays apart. This file also says when it must not stand for election meanwhile.
 //!
 //! Invariants: a server gives up a client's write only if a majority of its own voters, without itself, has gone over to
-//! the other history, or if the operator has ordered it on this server. The other side's configuration, term and length
+//! the other history, or if the operator has ordered it on this server. The other history's configuration, term and length
 //! prove nothing, because one stale server can produce any of them.
 
 use super::hello::Account;
@@ -38,9 +39,8 @@ pub(super) enum Decision {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reason {
+    /// `discard-history`, or the same `peers.json` for both, so that one of their logs must do.
     Order,
-    /// The operator gave both the same `peers.json`, so one of their logs must do for both.
-    SameFile,
     Majority,
     NothingIsLost,
 }
@@ -48,8 +48,7 @@ pub(super) enum Reason {
 impl Reason {
     pub(super) fn text(self) -> &'static str {
         match self {
-            Reason::Order => "the operator has ordered it",
-            Reason::SameFile => "both were given the same peers.json",
+            Reason::Order => "the operator has ordered it, with discard-history or peers.json",
             Reason::Majority => "a majority of its own voters has done so",
             Reason::NothingIsLost => "that loses no client's write",
         }
@@ -66,13 +65,17 @@ pub(super) fn decide(meeting: Meeting<'_>) -> Decision {
     }
 
     let voters = &own.configuration;
-    let agrees = |number: &&u64| **number != own.number && voters.votes(**number) && !present.contains(number);
+    let agrees = |number: &&u64| {
+        // At another address, it may be a copy.
+        let [ours, theirs] = [own, other].map(|of| of.configuration.peers.get(number).map(|peer| &peer.address));
+        **number != own.number && voters.votes(**number) && !present.contains(number) && ours == theirs
+    };
     let has_majority = other.hello.followers.iter().filter(agrees).count() > voters.voters() / 2;
 
     if own.is_related_to(other) && has_majority {
         Decision::GiveUp(Reason::Majority)
     } else if have_same_file(own, other) {
-        if rank(own, other) < rank(other, own) { Decision::GiveUp(Reason::SameFile) } else { Decision::StayApart }
+        if rank(own, other) < rank(other, own) { Decision::GiveUp(Reason::Order) } else { Decision::StayApart }
     } else if !own.has_writes_beyond(other) && gives_way(meeting) {
         Decision::GiveUp(Reason::NothingIsLost)
     } else if footing == Footing::Leaderless && is_needed_by_recovery(own, other) {
@@ -82,7 +85,7 @@ pub(super) fn decide(meeting: Meeting<'_>) -> Decision {
     }
 }
 
-/// Whether a server that has nothing to lose is the one to move. Two sides never both give way.
+/// Whether a server that has nothing to lose is the one to move. Two histories never both give way.
 fn gives_way(Meeting { own, other, footing, .. }: Meeting<'_>) -> bool {
     let is_leaderless = footing == Footing::Leaderless;
     let is_outgrown = own.configuration.voters() < other.configuration.voters();

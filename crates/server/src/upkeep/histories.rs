@@ -1,6 +1,6 @@
 //! The troubles that wait for the operator's decision: another history, and entries that were discarded.
 //!
-//! Their causes name the commands, because the log and the `doctor` of older releases show no remedy for them.
+//! Their causes name the commands, because the log shows no remedy.
 
 use disk::{Activity, Discarded};
 use replica::Replica;
@@ -11,17 +11,24 @@ const DISCARD: &str = "curule operator raft discard-history";
 /// An expelled server repeats its report more often than this, until it is stopped.
 const STRANDED_NS: i64 = 60_000_000_000;
 
-pub(super) fn report_rivals(replica: &Replica, shared: &Shared) {
-    let own = &shared.config.address;
+pub(super) fn report_rivals(replica: &mut Replica, shared: &Shared) {
+    let histories = replica.histories(now());
     let causes = replica.rivals().into_iter().map(|(peer, both)| {
-        let other = peer.address;
-        let cause = format!(
-            "{both}. Choose one. To keep this server's history, run `{DISCARD} -follow={own}` on {other} and the rest \
-             of its side. To keep the other, run `{DISCARD} -follow={other}` on {own} and the rest of its side"
-        );
-        (other, cause)
+        let other = histories.iter().skip(1).find(|other| other.server == peer.address);
+        let advice = match histories.first().zip(other) {
+            Some((kept, lost) | (lost, kept)) if kept.has_leader && !lost.has_leader => {
+                format!(
+                    "To keep the one that serves, run `{DISCARD} -follow={}` on the server at {}",
+                    kept.server, lost.server
+                )
+            }
+            _ => "`curule doctor` recommends a command".to_owned(),
+        };
+        (peer.address, format!("{both}. {advice}"))
     });
+
     shared.troubles.set_all(TroubleKind::HistoriesDiffer, causes.collect());
+    *shared.histories.lock() = histories;
 }
 
 pub(super) fn report_discarded(activity: &Activity, shared: &Shared) {

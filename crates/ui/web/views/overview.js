@@ -48,10 +48,16 @@ function cluster({ Status, Findings, Unchecked, Backups }) {
 /** @param {string} status @param {unknown} title @param {unknown} text */
 const row = (status, title, text) => html`<li class="padded">${mark(status)} ${title} <div>${text}</div></li>`;
 
+/**
+ * A table or a command keeps its lines.
+ * @param {string} text
+ */
+const laidOut = (text) => (text.includes("\n") ? html`<pre>${text}</pre>` : text);
+
 /** @param {Report} report */
 const details = ({ Findings, Unchecked }) => [
   Findings.map(({ Code, Severity, Node, Summary, Cause, Remedy, Manual }) =>
-    row(Severity, html`<span>${Node || "Datacenter"}</span>`, html`<p><b>${Summary}:</b> ${Cause}</p> <p>${Remedy}</p> <p class="quiet">${Code}, ${Manual}</p>`)),
+    row(Severity, html`<span>${Node || "Datacenter"}</span>`, html`<div><b>${Summary}:</b> ${laidOut(Cause)}</div> <div>${laidOut(Remedy)}</div> <p class="quiet">${Code}, ${Manual}</p>`)),
   Unchecked.map(({ Node, Subject, Reason }) => row("unknown", html`<span>${Node || "Datacenter"}</span>`, html`<b>Not checked:</b> ${Subject}: ${Reason}`)),
 ];
 

@@ -19,6 +19,7 @@ use cluster::{Cluster, Error, MethodSpec};
 use doctor::facts::{Client, Facts};
 use doctor::{Exclusion, Report};
 use gossip::serf::consul;
+use gossip::serf::identity::{Identity, Side};
 use gossip::serf::member::{Member, MemberStatus};
 use state::Level;
 use state::member::Refusal;
@@ -125,6 +126,12 @@ impl Agent {
 
     fn add_clients(&self, facts: &mut Facts, members: &[Member], may: &dyn Authorizer) {
         let is_client = |member: &&Member| member.tag("role") == "node" && consul::any_server(member).is_none();
+        for member in members.iter().filter(is_client).filter(|member| member.status == MemberStatus::Alive) {
+            if let Side::Of(history) = Identity::read(&member.tags).side {
+                *facts.agents_by_history.entry(format!("{history:016x}")).or_default() += 1;
+            }
+        }
+
         for member in members.iter().filter(is_client).filter(|member| member.name != self.settings().node_name) {
             let (has_failed, codes) = (member.status == MemberStatus::Failed, member.tag(FINDINGS_TAG));
             let is_alive = member.status == MemberStatus::Alive;

@@ -179,7 +179,16 @@ fn server_facts(features: &Features) -> ServerFacts {
         peer: trouble.peer,
         cause: trouble.cause,
     });
+    let histories = server.histories().into_iter().map(|history| doctor::facts::History {
+        id: format!("{:016x}", history.id),
+        server: history.server,
+        voters: history.voters,
+        has_leader: history.has_leader,
+        has_own_writes: history.has_own_writes,
+    });
+
     ServerFacts {
+        histories: histories.collect(),
         leads: view.leads_raft(),
         is_catching_up: !server.has_caught_up(),
         is_cut_off: is_cut_off(server),

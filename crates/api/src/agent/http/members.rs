@@ -152,7 +152,13 @@ async fn join(api: &Api, req: &mut Request, _asker: &Caller) -> Result<Reply, Fa
     if wants_wan(req) && api.cluster.server().is_some_and(|server| server.gateways().is_some()) {
         return Err(Failure::bad_request("WAN join is disabled when wan federation via mesh gateways is enabled"));
     }
-    api.agent.join(&[address], wants_wan(req)).await.map_err(Failure::internal)?;
+
+    let joined = if wants_wan(req) {
+        api.agent.join(&[address], true).await.map(drop)
+    } else {
+        api.agent.join_by_order(&address).await
+    };
+    joined.map_err(Failure::internal)?;
     Ok(Reply::empty())
 }
 

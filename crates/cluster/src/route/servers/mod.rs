@@ -1,10 +1,11 @@
 //! The servers that this agent can call, and which one it asks.
 //!
-//! A client agent has one such list. A server has one for its peers, and one for each other datacenter. `detector.rs` and
-//! `waiting.rs` have the rules, and `prober.rs` sends the probes. This file is the lock around the detector.
+//! A client agent has one such list. A server has one for its peers, and one for each other datacenter. `history.rs`,
+//! `detector.rs` and `waiting.rs` have the rules, and `prober.rs` sends the probes. This file is the lock around them.
 
 mod datacenters;
 mod detector;
+mod history;
 mod order;
 mod prober;
 mod strays;
@@ -24,12 +25,17 @@ use tokio::time::{Instant, sleep, sleep_until};
 pub(crate) use self::datacenters::Datacenter;
 pub use self::datacenters::Datacenters;
 pub use self::detector::{Detector, Effect, Probe, Reply, SLOW, Scope, Tick};
+use self::history::Selector;
+pub use self::history::{Candidate, ELECTION_MAX, Pin, Selection};
 pub(crate) use self::prober::Prober;
 pub use self::prober::{FORWARD_TIMEOUT, PORT_TIMEOUT, PROBE_TIMEOUT};
 pub(crate) use self::strays::{Expected, PeersQuestion, Vetter, Vetting};
 pub use self::waiting::{Verdict, Waiting};
 use super::router::KnownServer;
 use crate::rpc::RpcClient;
+
+/// How often a client agent looks at its choice of a history, without news.
+const SELECT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The servers of one datacenter. Clones share the same list.
 #[derive(Debug, Clone)]
@@ -45,8 +51,9 @@ struct List {
     has_input: Notify,
     leader_calls: AtomicU64,
     vetter: Vetter,
-    /// The side that these servers should be on.
-    side: parking_lot::Mutex<Option<u64>>,
+    /// Only a client agent chooses a history. The lock keeps the selections in order.
+    selector: parking_lot::Mutex<Option<Selector>>,
+    selection: watch::Sender<Selection>,
 }
 
 impl Default for Servers {
@@ -63,7 +70,8 @@ impl Servers {
             has_input: Notify::new(),
             leader_calls: AtomicU64::new(1),
             vetter: Vetter::default(),
-            side: parking_lot::Mutex::default(),
+            selector: parking_lot::Mutex::default(),
+            selection: watch::Sender::default(),
         }))
     }
 
@@ -72,19 +80,53 @@ impl Servers {
         self.tell(|detector, _| detector.follow(known, &mut rand::rng()));
     }
 
-    /// Sets the side that new connections expect.
-    pub fn expect_side(&self, side: Option<u64>) {
-        *self.0.side.lock() = side;
+    /// Makes this the list of a client agent, which has used that history before. Returns its selections.
+    #[must_use]
+    pub fn resume(&self, saved: Pin) -> watch::Receiver<Selection> {
+        *self.0.selector.lock() = Some(Selector::new(saved, self.now()));
+        self.select(|_, _| {});
+        self.0.selection.subscribe()
     }
 
-    /// Changes when a server turns out to have replaced the expected side.
+    /// Gives a client agent the servers that gossip knows.
+    pub fn choose_among(&self, candidates: Vec<Candidate>) {
+        self.select(|selector, _| selector.follow(candidates));
+    }
+
+    /// Call it after the operator's `join`.
+    pub fn obey_join(&self) {
+        self.select(Selector::obey_join);
+    }
+
+    fn select(&self, input: impl FnOnce(&mut Selector, Duration)) {
+        let mut locked = self.0.selector.lock();
+        let Some(selector) = &mut *locked else { return };
+        input(selector, self.now());
+        selector.select(self.now());
+
+        let selection = selector.selection();
+        if *self.0.selection.borrow() != *selection {
+            self.0.selection.send_replace(selection.clone());
+            self.follow(
+                selection.servers.iter().map(|it| KnownServer::new(it.name.clone(), it.address, true)).collect(),
+            );
+        }
+    }
+
+    /// Sets the history that a server expects of its peers.
+    pub(crate) fn expect_history(&self, history: Option<u64>) {
+        self.0.selection.send_modify(|selection| selection.pin.history = history);
+    }
+
+    /// Changes when a server turns out to have replaced the expected history.
     #[must_use]
     pub fn successors(&self) -> watch::Receiver<Option<SocketAddr>> {
         self.0.vetter.successor.subscribe()
     }
 
     pub(crate) fn expected(&self) -> Expected {
-        Expected { servers: self.addresses(|_| true), side: *self.0.side.lock() }
+        let Pin { history, voters, .. } = self.0.selection.borrow().pin;
+        Expected { servers: self.addresses(|_| true), history, refuses_stand_in: voters > 1 }
     }
 
     pub(crate) fn vetter(&self) -> &Vetter {
@@ -129,7 +171,18 @@ impl Servers {
                 self.tell(|detector, now| detector.rebalance(now, &mut rand::rng()));
             }
         };
+        let selecting = async {
+            loop {
+                sleep(SELECT_INTERVAL).await;
+                self.select(|_, _| {});
+                if self.0.selection.borrow().is_divided {
+                    let used = self.addresses(|_| true);
+                    self.tell(|detector, now| used.into_iter().for_each(|server| detector.doubt(server, now)));
+                }
+            }
+        };
         tokio::select! {
+            () = selecting => {}
             never = Prober { servers: self.clone(), client: client.clone(), own_address: None }.run() => match never {},
             () = rebalancing => {}
         }

@@ -56,6 +56,7 @@ impl Prober {
                 biased;
                 Some((server, reply)) = running.next() => {
                     servers.update(|detector, now| detector.take_reply(server, reply, now));
+                    servers.select(|selector, now| selector.take_reply(server, reply, now));
                 }
                 () = servers.0.has_input.notified() => {}
                 () = servers.sleep_until(next_tick) => {}
@@ -84,11 +85,11 @@ impl Prober {
             Err(_) => return Reply::PingRefused,
         };
 
-        // A peer must be on our side, and list us.
+        // A peer must have our history, and list us.
         if let Some(own_address) = &self.own_address
             && leader.is_some()
         {
-            let question = PeersQuestion { side: self.servers.expected().side };
+            let question = PeersQuestion { side: self.servers.expected().history };
             let peers = peers_of(&self.client, server, question, PROBE_TIMEOUT).await.unwrap_or_default();
             return Reply::Pong { leader: if peers.contains(own_address) { leader } else { None } };
         }

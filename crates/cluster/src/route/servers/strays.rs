@@ -1,7 +1,7 @@
 //! Keeps calls away from a server that has lost its cluster, before gossip or an election can tell.
 //!
 //! Such a server may lead alone at its old address. So each new connection begins with a question for Raft's peers.
-//! The question names the caller's side. A server on another side answers that it has no peers.
+//! The question names the caller's history. A server with another one answers that it has no peers.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -39,13 +39,15 @@ pub(crate) struct PeersQuestion {
 /// The servers that the caller expects.
 pub(crate) struct Expected {
     pub servers: Vec<SocketAddr>,
-    pub side: Option<u64>,
+    pub history: Option<u64>,
+    /// A server that leads alone may be empty. Only its gossip tells.
+    pub refuses_stand_in: bool,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Vetter {
     running: parking_lot::Mutex<Vettings>,
-    /// The last server that was used although it is on another side, because no other one is on ours.
+    /// The last server with another history that has answered while none with ours did.
     pub(super) successor: watch::Sender<Option<SocketAddr>>,
 }
 
@@ -72,7 +74,7 @@ impl Vetter {
     }
 
     fn start(&self, client: &RpcClient, address: SocketAddr, mut expected: Expected) -> Option<Vetting> {
-        if expected.servers.len() < SERVERS_MIN {
+        if expected.servers.len() < SERVERS_MIN && !expected.refuses_stand_in {
             return None;
         }
         expected.servers.retain(|server| *server != address);
@@ -93,7 +95,7 @@ async fn vet(
     others: Expected,
     successor: watch::Sender<Option<SocketAddr>>,
 ) -> Result<(), Error> {
-    let question = PeersQuestion { side: others.side };
+    let question = PeersQuestion { side: others.history };
     let own_size = match peers_of(&client, address, question, OWN_TIMEOUT).await {
         Ok(peers) => Some(peers.len()),
         Err(CallError::Remote(_)) => None,
@@ -104,17 +106,25 @@ async fn vet(
     if let Some(own_size) = own_size.filter(|size| *size < 2) {
         let asking = others.servers.iter().map(|other| peers_of(&client, *other, question, OTHERS_TIMEOUT));
         let sizes: Vec<_> = join_all(asking).await.into_iter().flatten().map(|peers| peers.len()).collect();
-        match judge(own_size, &sizes) {
-            Verdict::Use => {}
-            Verdict::UseSuccessor => drop(successor.send_replace(others.side.and(Some(address)))),
-            Verdict::Skip => {
-                return Err(Error::Unreachable(format!("the server at {address} is not in the cluster of the others")));
+        let is_usable = match judge(own_size, &sizes) {
+            Verdict::Use => true,
+            Verdict::Skip => false,
+            Verdict::UseSuccessor => {
+                successor.send_replace(others.history.and(Some(address)));
+                !(others.refuses_stand_in && is_alone(&client, address).await)
             }
+        };
+        if !is_usable {
+            return Err(Error::Unreachable(format!("the server at {address} is not in the cluster of the others")));
         }
     }
 
     client.pool.set_vetted(address);
     Ok(())
+}
+
+async fn is_alone(client: &RpcClient, server: SocketAddr) -> bool {
+    peers_of(client, server, PeersQuestion::default(), OWN_TIMEOUT).await.ok().is_none_or(|peers| peers.len() == 1)
 }
 
 /// The addresses in a server's Raft configuration.

@@ -284,17 +284,17 @@ fn the_larger_side_gets_new_servers_and_gets_its_agents_back() {
     join(&small, &large[1].1);
 
     let (home, agent) = client("c1", FAST, &large);
-    home.logged("its side has a leader beside the other");
+    home.logged("its history has a leader beside the other");
     assert!(reads(&agent, "large"));
 
     wait_until("the small side sees that the other serves", || {
         let report = small.get("/v1/operator/doctor").json();
-        let mut own = report["Findings"].as_array().into_iter().flatten().filter(|finding| finding["Node"] == "s3");
-        own.any(|finding| finding["Cause"].to_string().matches("has a leader").count() == 2)
+        let table = report["Findings"][0]["Cause"].as_str().unwrap_or_default();
+        table.lines().filter(|row| row.split_whitespace().nth(1) == Some("yes")).count() == 2
     });
     signal(Signal::SIGSTOP);
     let (_new_home, new) = server("s4", FAST, &[], &[&small]);
-    small_home.logged("a larger side of this cluster is serving");
+    small_home.logged("a larger history of this cluster is serving");
     drop(new);
 
     wait_until("it follows what is left", || reads(&agent, "small"));

@@ -37,12 +37,12 @@ fn text(value: &Value) -> &str {
     value.as_str().expect("it is text")
 }
 
-/// The causes of the critical findings with this code. `None` without a report.
+/// The causes and remedies of the critical findings with this code. `None` without a report.
 fn causes(agent: &Agent, token: &str, code: &str) -> Option<String> {
     let answer = agent.get("/v1/operator/doctor").header(TOKEN, token).send();
     let report = (answer.code == 200).then(|| answer.json())?;
     let found = report["Findings"].as_array()?.iter().filter(|it| it["Code"] == code && it["Severity"] == "critical");
-    Some(found.map(|finding| text(&finding["Cause"])).collect())
+    Some(found.flat_map(|finding| ["Cause", "Remedy"].map(|field| text(&finding[field]))).collect())
 }
 
 #[track_caller]
@@ -158,10 +158,14 @@ fn discarded_writes_are_reported_until_the_operator_has_moved_them() {
     let (leader_home, leader) = &working[leading(&working)];
     let follow = rpc_address(leader);
 
-    let command = format!("discard-history -follow={follow}` on {}", rpc_address(&stray));
+    let advised = working.iter().map(|(_, server)| rpc_address(server)).min().expect("two work");
+    let advice = format!(":\n  curule operator raft discard-history -follow={advised}\n");
     for agent in [&stray, leader, &client] {
-        await_cause(agent, "", "histories_differ", &command);
+        await_cause(agent, "", "histories_differ", &advice);
+        assert_eq!(run(agent, "", &["doctor"]).1.matches("curule operator raft discard-history").count(), 1);
     }
+
+    let command = format!("discard-history -follow={follow}` on the server at {}", rpc_address(&stray));
     home.logged(&command);
     leader_home.logged(&command);
 
@@ -171,7 +175,7 @@ fn discarded_writes_are_reported_until_the_operator_has_moved_them() {
     stray.put(ROUTE, "").status(400);
     assert!(discard(&stray, "", &rpc_address(&stray)).1.contains("is not a server with another history"));
 
-    assert_eq!(discard(&stray, "", &follow).0, 0);
+    assert_eq!(discard(&stray, "", &advised).0, 0);
     home.logged("repaired from its peers");
     wait_until("it has the other history", || has(&stray, "kept") && !has(&stray, "stray"));
     await_end(&client, "histories_differ");
@@ -182,7 +186,7 @@ fn discarded_writes_are_reported_until_the_operator_has_moved_them() {
 
     stray.crash();
     let stray = home.start_alone();
-    await_cause(&stray, "", "entries_discarded", &format!("follows the history of {follow}"));
+    await_cause(&stray, "", "entries_discarded", &format!("follows the history of {advised}"));
 
     let moved = home.path().join("moved");
     fs::rename(&dir, &moved).unwrap();
@@ -205,8 +209,8 @@ fn a_server_without_a_leader_checks_the_token_itself() {
     let (_, leader) = &working[leading(&working)];
     let follow = rpc_address(leader);
 
-    await_cause(&stray, RECOVERY, "histories_differ", "stays out of elections");
-    home.logged(&format!("-follow={follow}"));
+    await_cause(&stray, RECOVERY, "histories_differ", "discard-history -follow=");
+    home.logged("stays out of elections");
     for refused in ["", "unknown", &reader] {
         stray.put(format!("{ROUTE}?follow={follow}"), "").header(TOKEN, refused).status(403);
     }

@@ -30,6 +30,7 @@ mod offline;
 mod one_route;
 mod operating_in_outages;
 mod operators;
+mod orders;
 mod partition;
 pub(crate) mod peering;
 mod pool;

@@ -30,8 +30,8 @@ impl fmt::Display for OtherCluster {
         write!(
             f,
             "refusing to merge two clusters: member '{member}' is in cluster {theirs:016x}, and this agent is in \
-             cluster {ours:016x}. Check retry_join. If a client agent's servers have just stopped, try again in a minute. \
-             To move it otherwise, run `curule leave` on it, delete serf/local.snapshot and offline/ in its data directory, and start it again"
+             cluster {ours:016x}. Check retry_join. `curule join` moves an agent whose own cluster has no leader. \
+             To move a client agent otherwise, run `curule leave` on it, delete serf/local.snapshot and offline/ in its data directory, and start it again"
         )
     }
 }

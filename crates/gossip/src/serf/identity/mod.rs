@@ -1,18 +1,16 @@
-//! The cluster that a member of the LAN pool belongs to, and the side that a server is on.
+//! The cluster and the history that a member of the LAN pool belongs to. The tag of the history is `curule_side`.
 //!
-//! Servers announce both. Client agents repeat the ID of their cluster, so that another cluster can tell them from its
-//! own. `merge` keeps the pools of two clusters apart, and `choice` picks a client agent's servers within one pool.
-//! `remote` picks the servers of another datacenter.
+//! Servers announce both. Client agents repeat them, so that another cluster can tell them from its own, and `doctor`
+//! knows which history serves. `merge` keeps the pools of two clusters apart, and `remote` picks the servers of another
+//! datacenter.
 //!
 //! Invariants: an ID binds only while a live server announces it. The WAN pool joins clusters, so it has only sides.
 
-mod choice;
 pub(super) mod merge;
 pub mod remote;
 #[cfg(test)]
 pub(super) mod tests;
 
-pub use self::choice::{Allegiance, Choice};
 use super::PROTOCOL_MAX;
 use super::member::{Member, MemberStatus, TAGS_MAX, Tags, encode_tags};
 

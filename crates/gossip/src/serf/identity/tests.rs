@@ -1,7 +1,7 @@
 //! A member is written `name:cluster:side`. Servers have capital names, and `!` marks a failed member.
 
 use super::merge::{check_list, check_rumour};
-use super::{Allegiance, CLUSTER_TAG, Identity, SIDE_TAG, Side};
+use super::{CLUSTER_TAG, Identity, SIDE_TAG, Side};
 use crate::serf::consul::{AgentTags, PoolKind, ServerTags, server_tags};
 use crate::serf::member::{Member, MemberStatus, Tags};
 
@@ -69,67 +69,6 @@ fn a_packet_adds_no_member_of_another_cluster() {
         let known = members.iter().find(|known| told.starts_with(&known.name));
         assert_eq!(check_rumour(None, members.iter(), known, &member(told)).is_ok(), is_taken, "{ours} hears {told}");
     }
-}
-
-/// An agent without memory sees these pools in turn, and uses these servers.
-#[track_caller]
-fn follows(steps: &[(&str, &str)]) -> Allegiance {
-    let mut allegiance = Allegiance::default();
-    for (text, expected) in steps {
-        let members = pool(text);
-        let choice = allegiance.choose(&members);
-
-        assert_eq!(choice.servers.iter().map(|server| &*server.name).collect::<String>(), *expected, "{text}");
-        allegiance = choice.allegiance;
-    }
-    allegiance
-}
-
-#[test]
-fn an_agent_stays_with_its_side_while_a_live_server_has_it() {
-    let both = "A:1:5 B:1:6 C:1:6";
-    follows(&[("A:1:5", "A"), (both, "A"), ("", ""), ("D", "D"), (both, "A"), ("!A:1:5 B:1:6", "B"), (both, "BC")]);
-    follows(&[("A:1:5 B:1:5", "AB"), ("A:1:6 B:1:5", "B"), ("A:1:6 B:1:out", "A")]);
-}
-
-#[test]
-fn an_agent_stays_with_a_sole_voter_that_gets_a_second_one() {
-    let own = Allegiance { cluster: Some(1), side: Some(4) };
-    let side_among = |text| own.renumbered(&[member("A").address], &pool(text)).choose(&pool(text)).allegiance.side;
-
-    assert_eq!(side_among("A:1:5 B:1:6 C:1:6"), Some(5));
-    assert_eq!(side_among("A:1:5 B:1:4"), Some(4));
-    assert_eq!(side_among("!A:1:5 B:1:6"), Some(6));
-    assert_eq!(side_among("A:2:5 B:1:6"), Some(6));
-}
-
-#[test]
-fn an_agent_without_a_side_takes_the_largest() {
-    follows(&[("A:1:5 B:1:5 C:1:6 !D:1:6 !E:1:6", "AB")]);
-    follows(&[("A:1:5 B::6", "A")]);
-    follows(&[("A:1:4", "A"), ("A:1:5 B:2:6 C:2:6", "A")]);
-}
-
-#[test]
-fn servers_without_a_side_are_used_unless_there_are_two() {
-    follows(&[("A B:1 C:1:out c:1", "AB"), ("A B:1 C:1:out D:1:5 E:2", "ABD"), ("A B:1 C:1:6 D:1:5", "D")]);
-    follows(&[("A:1:out", "")]);
-}
-
-#[test]
-fn an_agent_takes_the_id_of_rebuilt_servers() {
-    assert_eq!(follows(&[("A:1:5", "A"), ("!A:1:5 b:2", "")]), Allegiance { cluster: Some(1), side: Some(5) });
-    assert_eq!(follows(&[("A:1:5", "A"), ("A:2:6 b:1", "A")]), Allegiance { cluster: Some(2), side: Some(6) });
-}
-
-#[test]
-fn a_restarted_agent_returns_to_its_side_if_it_has_heard_of_the_other_first() {
-    let saved = follows(&[("A:1:5", "A")]);
-    let early = saved.choose_preferring(saved, &pool("B:1:6")).allegiance;
-    assert_eq!(early.side, Some(6));
-
-    assert_eq!(early.choose_preferring(saved, &pool("A:1:5 B:1:6")).allegiance, saved);
-    assert_eq!(early.choose_preferring(saved, &pool("B:1:6 C:1:7 D:1:7")).allegiance, early);
 }
 
 fn longest_tags(datacenter_length: usize) -> Tags {

@@ -56,16 +56,27 @@ fn peer(name: &str) -> Peer {
 
 impl Network {
     fn start(&mut self, config: Config, admission: Box<dyn Admission>, snapshot: Option<Replayed>) {
+        self.start_at(address(&config.name), &config.name.clone(), config, admission, snapshot);
+    }
+
+    /// The network knows it as `key`.
+    fn start_at(
+        &mut self,
+        address: SocketAddr,
+        key: &str,
+        config: Config,
+        admission: Box<dyn Admission>,
+        snapshot: Option<Replayed>,
+    ) {
         let name = config.name.clone();
-        let address = address(&name);
         let mut out = vec![];
-        let memberlist = crate::memberlist::Config::lan(name.clone(), address);
+        let memberlist = crate::memberlist::Config::lan(name, address);
         let seed = u64::from(address.to_string().bytes().map(u32::from).sum::<u32>());
         let keyring = self.key.clone().map(Keyring::new);
         let setup = Setup { config, memberlist, admission, keyring, seed, snapshot };
         let serf = Serf::new(setup, self.now, &mut out).unwrap();
-        self.members.insert(name.clone(), Member { serf, address, up: true, told: vec![], snapshot: String::new() });
-        self.carry_out(&name, out);
+        self.members.insert(key.to_owned(), Member { serf, address, up: true, told: vec![], snapshot: String::new() });
+        self.carry_out(key, out);
     }
 
     fn with(names: &[&str]) -> Network {

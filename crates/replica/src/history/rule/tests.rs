@@ -4,11 +4,11 @@ use state::Level;
 
 use super::Decision::{GiveUp, JoinRecovery, StayApart};
 use super::Footing::{Follows, Leaderless, Leads};
-use super::Reason::{Majority, NothingIsLost, Order, SameFile};
+use super::Reason::{Majority, NothingIsLost, Order};
 use super::{Decision, Footing, Meeting, decide, is_plausible, stays_out};
 use crate::history::hello::{Account, Hello};
 use crate::history::lineage::tests::lineage;
-use crate::{Configuration, number_of};
+use crate::{Configuration, Peer, number_of};
 
 fn voters(ids: &str) -> Configuration {
     Configuration::founding(7, ids.chars().map(|id| (id.to_string(), id.to_string())))
@@ -28,7 +28,10 @@ impl Account {
 
     fn leading(mut self, followers: &str) -> Self {
         self.configuration.lineage.note(self.log().through + 1, self.number, false);
-        self.hello.followers = voters(followers).peers.into_keys().collect();
+        for (number, peer) in voters(followers).peers {
+            self.hello.followers.insert(number);
+            self.configuration.peers.entry(number).or_insert(Peer { voter: false, ..peer });
+        }
         self.hello.serves = true;
         self
     }
@@ -69,7 +72,7 @@ fn copies_and_rebuilt_servers_are_no_majority() {
 
 #[test]
 fn a_server_does_not_follow_a_history_that_has_its_copy() {
-    let own = server("abc", "xXX");
+    let own = server("abc", "xX");
     let mut file = voters("abc").peers;
     file.values_mut().for_each(|peer| peer.address.push_str("-staging"));
 
@@ -80,7 +83,10 @@ fn a_server_does_not_follow_a_history_that_has_its_copy() {
     assert!(!stays_out(&own, &staging, true));
 
     let moved = Account { address: "a-staging".to_owned(), ..own };
-    assert_eq!(moved.meets(&staging, Leaderless), GiveUp(Majority), "the file names this very server");
+    assert_eq!(moved.meets(&staging, Leaderless), GiveUp(NothingIsLost), "the file names this very server");
+
+    let with_write = Account { address: moved.address, ..server("abc", "xXX") };
+    assert_eq!(with_write.meets(&staging, Leaderless), StayApart, "the other two may be copies");
 }
 
 #[test]
@@ -124,13 +130,13 @@ fn survivors_with_one_file_keep_the_log_with_the_writes() {
     for log in ["xX", "xXyyyy", "xXY"] {
         let wrong_files = ["b", "bp", "bq", "br", "bs", "bt"];
         let stale = wrong_files.into_iter().fold(server("bac", log), Account::given).given("ab");
-        assert_eq!(stale.meets(&complete, Leaderless), GiveUp(SameFile));
+        assert_eq!(stale.meets(&complete, Leaderless), GiveUp(Order));
         assert_eq!(complete.meets(&stale, Leaderless), StayApart);
     }
 
     let mut later = server("bac", "xXY").given("ab");
     later.hello.last_term = 1;
-    assert_eq!(complete.meets(&later, Leaderless), GiveUp(SameFile), "a deposed leader's entries were not committed");
+    assert_eq!(complete.meets(&later, Leaderless), GiveUp(Order), "a deposed leader's entries were not committed");
 }
 
 #[test]

@@ -139,3 +139,45 @@ fn an_agent_follows_only_the_address_of_its_last_server_at_first() {
 fn an_agent_follows_the_address_of_any_server_in_the_end() {
     after_a_reused_address().until(600 * S, |network| network.alive_at("a").contains('C'));
 }
+
+#[test]
+fn an_agent_that_gives_up_its_servers_joins_another_cluster_and_takes_no_other_agent_along() {
+    let mut network = two_clusters();
+    network.join("m", "A");
+    network.run(5 * S);
+
+    network.call("m", |serf, now, out| serf.give_up_servers(now, out));
+    network.join("m", "B");
+    network.run(S);
+    assert!(network.alive_at("m").contains('B') && network.alive_at("B").contains('m'));
+
+    network.run(60 * S);
+    assert!(network.alive_at("a").starts_with("Aa") && !network.alive_at("m").contains('A'));
+}
+
+/// The agent `a` has the server `A`. That stops after a second process with its name has run for this long.
+fn follows_claimant(claimant: &str, seconds_beside: u32, other_servers: &[&str]) -> bool {
+    let mut network = Network { now: S, ..Network::default() };
+    for text in ["a:1", "A:1:5"].iter().chain(other_servers) {
+        network.start_member(text);
+        network.join(&text[..1], "a");
+    }
+    network.run(5 * S);
+
+    network.start_at(address("z"), "z", Config::consul("A", member(claimant).tags), Box::new(Open), None);
+    network.join("z", "a");
+    network.run(seconds_beside * S);
+
+    network.members.get_mut("A").unwrap().up = false;
+    network.run(8 * S);
+    network.members["a"].serf.member("A").unwrap().address == address("z")
+}
+
+#[test]
+fn an_agent_without_a_running_server_follows_one_that_has_moved() {
+    assert!(follows_claimant("A:1:5", 0, &[]));
+
+    assert!(!follows_claimant("A:1:6", 0, &[]), "it has another history");
+    assert!(!follows_claimant("A:1:5", 20, &[]), "it is a copy");
+    assert!(!follows_claimant("A:1:5", 0, &["B:1:5"]), "the agent can wait");
+}

@@ -1,8 +1,8 @@
-//! Saves the cluster, the side and the servers that a client agent follows, and announces the cluster's ID.
+//! Saves the history and the servers that a client agent uses, and announces that history.
 //!
 //! Invariants: the choice of servers never waits for the disk.
 //!
-//! Not here: the rules (`gossip::serf::identity`).
+//! Not here: the rules (`cluster::route::servers`).
 
 #![expect(clippy::disallowed_methods, reason = "runs in the lane of the data directory")]
 
@@ -11,7 +11,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use gossip::serf::identity::Allegiance;
+use cluster::route::servers::Pin;
+use gossip::serf::identity::{Identity, Side};
 use net::blocking::DATA_DIRECTORY;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -35,25 +36,24 @@ pub(crate) struct Followed {
 
 impl Followed {
     /// Returns whether anything has changed. Without live servers, the last ones stay.
-    pub(crate) fn update(&mut self, allegiance: Allegiance, servers: Vec<SocketAddr>, members_before: usize) -> bool {
-        let has_new_allegiance = allegiance != self.saved.allegiance;
-        if has_new_allegiance {
-            self.saved.allegiance = allegiance;
+    pub(crate) fn update(&mut self, pin: Pin, servers: Vec<SocketAddr>, members_before: usize) -> bool {
+        if announcement(pin) != announcement(self.saved.pin) {
             self.members_before = members_before;
         }
+        let has_new_pin = std::mem::replace(&mut self.saved.pin, pin) != pin;
 
         let has_new_servers = !servers.is_empty() && servers != self.saved.servers;
         if has_new_servers {
             self.saved.servers = servers;
         }
-        has_new_allegiance || has_new_servers
+        has_new_pin || has_new_servers
     }
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Saved {
     #[serde(flatten)]
-    pub allegiance: Allegiance,
+    pub pin: Pin,
     /// The gossip addresses of the servers that were alive last.
     #[serde(default)]
     pub servers: Vec<SocketAddr>,
@@ -61,8 +61,8 @@ pub(crate) struct Saved {
 
 impl Agent {
     /// A missing or damaged file counts as no memory.
-    pub(crate) async fn load_allegiance(&self) -> Saved {
-        let Some(path) = self.allegiance_file() else { return Saved::default() };
+    pub(crate) async fn load_pin(&self) -> Saved {
+        let Some(path) = self.pin_file() else { return Saved::default() };
         let file = DATA_DIRECTORY.run(move || std::fs::read(path)).await;
 
         file.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)).unwrap_or_else(|error| {
@@ -73,9 +73,9 @@ impl Agent {
         })
     }
 
-    pub(crate) async fn keep_allegiance_saved(&self, mut followed: watch::Receiver<Followed>) {
+    pub(crate) async fn keep_pin_saved(&self, mut followed: watch::Receiver<Followed>) {
         while followed.changed().await.is_ok() {
-            let Some(path) = self.allegiance_file() else { continue };
+            let Some(path) = self.pin_file() else { continue };
             let file = serde_json::to_vec(&followed.borrow_and_update().saved).expect("addresses are serializable");
 
             if let Err(error) = DATA_DIRECTORY.run(move || write_private(&path, &file)).await {
@@ -86,18 +86,23 @@ impl Agent {
         }
     }
 
-    pub(crate) async fn keep_cluster_announced(&self, mut followed: watch::Receiver<Followed>) {
-        let mut announced = self.saved_allegiance().cluster;
-        while followed.wait_for(|followed| followed.saved.allegiance.cluster != announced).await.is_ok() {
+    pub(crate) async fn keep_pin_announced(&self, mut followed: watch::Receiver<Followed>) {
+        let mut announced = announcement(self.saved_pin());
+        while followed.wait_for(|followed| announcement(followed.saved.pin) != announced).await.is_ok() {
             let others = followed.borrow().members_before.saturating_sub(1);
             sleep(SPREAD_PER_MEMBER.mul_f64(others as f64 * rand::random::<f64>())).await;
 
-            announced = followed.borrow().saved.allegiance.cluster;
-            self.gossip_cluster(announced).await;
+            announced = announcement(followed.borrow().saved.pin);
+            self.gossip_identity(announced).await;
         }
     }
 
-    fn allegiance_file(&self) -> Option<PathBuf> {
+    fn pin_file(&self) -> Option<PathBuf> {
         Some(self.settings().data_dir.as_ref()?.join(FILE))
     }
+}
+
+/// An empty server gets no announcement: its cluster is not real yet.
+pub(super) fn announcement(Pin { cluster, history, .. }: Pin) -> Identity {
+    Identity { cluster, side: cluster.and(history).map_or(Side::Unknown, Side::Of) }
 }

@@ -1,0 +1,202 @@
+//! Chooses the history whose servers a client agent uses. This module is pure: the time and the replies are arguments.
+//!
+//! 1. The agent is pinned to one history, while a live server has it, with or without a leader.
+//! 2. Otherwise it takes the history with the most live servers, and prefers its own cluster.
+//! 3. Beside another history, it pings its own. It leaves if all servers refuse the connection, or if the operator has
+//!    ordered a join and none has a leader. If one has a leader, the agent comes back to it after a short outage.
+//! 4. An agent that has had several servers waits for them, before it uses an empty one that leads alone.
+//!
+//! Not here: the same check on a new connection, before gossip can tell (`strays.rs`).
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::Reply;
+
+/// A restarted agent may hear of another history first. For this long, it returns to the one that it has saved.
+const STARTING: Duration = Duration::from_secs(10);
+/// For this long, an agent returns to a history that has served beside another, and refuses an empty stand-in.
+const OUTAGE_MAX: Duration = Duration::from_mins(5);
+/// Longer than an election.
+pub const ELECTION_MAX: Duration = Duration::from_secs(8);
+
+/// The history that an agent uses. It is saved.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pin {
+    /// The ID of the cluster's first history. A recovery does not change it.
+    pub cluster: Option<u64>,
+    #[serde(rename = "side")]
+    pub history: Option<u64>,
+    #[serde(default)]
+    pub voters: usize,
+}
+
+/// A server that has not left the pool.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Candidate {
+    pub name: String,
+    /// The RPC address.
+    pub address: SocketAddr,
+    pub is_live: bool,
+    /// `None` for Consul, and for an empty server.
+    pub cluster: Option<u64>,
+    /// `None` for Consul, and for a server without a vote.
+    pub history: Option<u64>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Selection {
+    pub pin: Pin,
+    pub servers: Vec<Candidate>,
+    /// The live servers have more than one history.
+    pub is_divided: bool,
+    /// The agent will come back to this history after a short outage.
+    pub is_home: bool,
+    /// An empty server is not used yet.
+    pub refuses_stand_in: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Selector {
+    selection: Selection,
+    candidates: Vec<Candidate>,
+    /// The history from before the start, and until when it is preferred.
+    saved: Option<(u64, Duration)>,
+    /// The history that has served beside another, and until when it is preferred.
+    home: Option<(u64, Duration)>,
+    /// The servers in use whose last ping was refused.
+    stopped: BTreeSet<SocketAddr>,
+    /// When the operator has ordered a join. A pong with a leader ends that.
+    ordered_at: Option<Duration>,
+    stand_in_since: Option<Duration>,
+}
+
+impl Selector {
+    pub(super) fn new(pin: Pin, now: Duration) -> Self {
+        let saved = pin.history.map(|history| (history, now + STARTING));
+        Selector { selection: Selection { pin, ..Selection::default() }, saved, ..Selector::default() }
+    }
+
+    pub(super) fn selection(&self) -> &Selection {
+        &self.selection
+    }
+
+    pub(super) fn follow(&mut self, candidates: Vec<Candidate>) {
+        self.candidates = candidates;
+    }
+
+    pub(super) fn obey_join(&mut self, now: Duration) {
+        self.selection.pin.voters = 0;
+        self.ordered_at = Some(now);
+    }
+
+    pub(super) fn take_reply(&mut self, server: SocketAddr, reply: Reply, now: Duration) {
+        let Selection { pin, servers, is_divided: true, .. } = &self.selection else { return };
+        if !servers.iter().any(|used| used.address == server) {
+            return;
+        }
+
+        match reply {
+            Reply::PingRefused => drop(self.stopped.insert(server)),
+            Reply::Pong { leader } => {
+                self.stopped.remove(&server);
+                if leader.is_some() {
+                    self.home = pin.history.map(|history| (history, now + OUTAGE_MAX));
+                    self.ordered_at = None;
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Call it after each input, and every few seconds.
+    pub(super) fn select(&mut self, now: Duration) {
+        self.saved.take_if(|(_, until)| *until < now);
+        let is_known = |history| self.candidates.iter().any(|server| server.history == Some(history));
+        self.home.take_if(|(history, until)| *until < now || !is_known(*history));
+
+        let abandoned = self.selection.pin.history.filter(|_| self.is_abandoned(now));
+        let mut live: Vec<_> = self.candidates.iter().filter(|server| server.is_live).cloned().collect();
+        let refuses_stand_in = self.refuse_stand_ins(&mut live, now);
+        let histories: BTreeSet<_> = live.iter().filter_map(|server| server.history).collect();
+
+        let mut pin = self.selection.pin;
+        if let Some(history) = self.best(&live, abandoned) {
+            let cluster = live.iter().filter(|it| it.history == Some(history)).find_map(|it| it.cluster);
+            let is_foreign = |it: &Candidate| cluster.zip(it.cluster).is_some_and(|(ours, theirs)| ours != theirs);
+            live.retain(|it| it.history == Some(history) || histories.len() == 1 && !is_foreign(it));
+
+            pin.history = Some(history);
+            pin.voters = self.candidates.iter().filter(|server| server.history == pin.history).count();
+        }
+        let clusters = live.iter().filter_map(|server| server.cluster);
+        pin.cluster = clusters.max_by_key(|&id| (Some(id) == pin.cluster, id)).or(pin.cluster);
+
+        let is_divided = histories.len() > 1;
+        if pin.history != self.selection.pin.history || !is_divided {
+            self.stopped.clear();
+        }
+        if pin.history != self.selection.pin.history {
+            self.saved.take_if(|(history, _)| Some(*history) == abandoned);
+            self.ordered_at = None;
+        }
+        // Once the other history is gone, the next one may be a real recovery.
+        self.home.take_if(|(history, _)| Some(*history) == abandoned || !is_divided && histories.contains(history));
+
+        let is_home = self.home.is_some_and(|(history, _)| pin.history == Some(history));
+        self.selection = Selection { pin, servers: live, is_divided, is_home, refuses_stand_in };
+    }
+
+    /// Rule 3.
+    fn is_abandoned(&mut self, now: Duration) -> bool {
+        let Selection { servers, is_divided, is_home, .. } = &self.selection;
+        let has_stopped = !is_home && servers.iter().all(|server| self.stopped.contains(&server.address));
+        let is_ordered = self.ordered_at.take_if(|at| *at + ELECTION_MAX <= now).is_some();
+
+        *is_divided && (has_stopped || is_ordered)
+    }
+
+    /// Rule 4. Returns whether it has removed a server.
+    fn refuse_stand_ins(&mut self, live: &mut Vec<Candidate>, now: Duration) -> bool {
+        let pin = self.selection.pin;
+        let is_stand_in = |server: &Candidate| {
+            pin.voters > 1 && server.cluster.is_none() && server.history.is_some() && server.history != pin.history
+        };
+
+        self.stand_in_since = live.iter().any(is_stand_in).then(|| self.stand_in_since.unwrap_or(now));
+        let refuses = self.stand_in_since.is_some_and(|since| now < since + OUTAGE_MAX);
+        live.retain(|server| !(refuses && is_stand_in(server)));
+        refuses
+    }
+
+    /// Rules 1 and 2.
+    fn best(&self, live: &[Candidate], abandoned: Option<u64>) -> Option<u64> {
+        let mut histories: BTreeMap<u64, Vec<&Candidate>> = BTreeMap::new();
+        for server in live {
+            if let Some(history) = server.history {
+                histories.entry(history).or_default().push(server);
+            }
+        }
+
+        let Selection { pin, servers: used, .. } = &self.selection;
+        let preferred = self.home.or(self.saved).map(|(history, _)| history);
+        let rank = |&(&history, servers): &(&u64, &Vec<&Candidate>)| {
+            let cluster = servers.iter().find_map(|server| server.cluster);
+            let is_own_cluster = cluster.is_some() && cluster == pin.cluster;
+            // A history gets another ID when its sole voter gets a second one.
+            let is_renumbered =
+                is_own_cluster && servers.iter().any(|it| used.iter().any(|used| used.address == it.address));
+
+            let loyalty = [Some(history) != abandoned, Some(history) == preferred, Some(history) == pin.history];
+            // The last key makes all agents break a tie in the same way.
+            (loyalty, is_renumbered, is_own_cluster, servers.len(), cluster.is_some(), history)
+        };
+        histories.iter().max_by_key(rank).map(|(history, _)| *history)
+    }
+}

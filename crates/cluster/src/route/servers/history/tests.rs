@@ -1,0 +1,169 @@
+//! A server is written `name:cluster:history`, and `!` marks a failed one.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use super::{Candidate, ELECTION_MAX, OUTAGE_MAX, Pin, Reply, STARTING, Selector};
+
+fn address(name: &str) -> SocketAddr {
+    ([10, 0, 0, name.as_bytes()[0]], 8300).into()
+}
+
+fn candidate(text: &str) -> Candidate {
+    let mut parts = text.trim_start_matches('!').split(':');
+    let name = parts.next().unwrap();
+    let mut number = || parts.next()?.parse().ok();
+
+    Candidate {
+        name: name.to_owned(),
+        address: address(name),
+        is_live: !text.starts_with('!'),
+        cluster: number(),
+        history: number(),
+    }
+}
+
+#[derive(Default)]
+struct Agent {
+    selector: Selector,
+    now: Duration,
+}
+
+impl Agent {
+    fn restarted(self) -> Agent {
+        Agent { selector: Selector::new(self.pin(), self.now), now: self.now }
+    }
+
+    fn pin(&self) -> Pin {
+        self.selector.selection().pin
+    }
+
+    /// The servers that it uses after this time.
+    fn after(&mut self, time: Duration) -> String {
+        self.now += time;
+        self.selector.select(self.now);
+        self.selector.selection().servers.iter().map(|server| &*server.name).collect()
+    }
+
+    fn sees(&mut self, pool: &str) -> String {
+        self.selector.follow(pool.split_whitespace().map(candidate).collect());
+        self.after(Duration::ZERO)
+    }
+
+    fn hears(&mut self, server: &str, reply: Reply) -> String {
+        self.selector.take_reply(address(server), reply, self.now);
+        self.after(Duration::ZERO)
+    }
+}
+
+/// An agent without memory sees these pools in turn, and uses these servers.
+#[track_caller]
+fn follows(steps: &[(&str, &str)]) -> Agent {
+    let mut agent = Agent::default();
+    for (pool, expected) in steps {
+        assert_eq!(agent.sees(pool), *expected, "{pool}");
+    }
+    agent
+}
+
+fn leads() -> Reply {
+    Reply::Pong { leader: Some(address("A")) }
+}
+
+#[test]
+fn an_agent_stays_with_its_history_while_a_live_server_has_it() {
+    let both = "A:1:5 B:1:6 C:1:6";
+    follows(&[("A:1:5", "A"), (both, "A"), ("", ""), ("D", "D"), (both, "A"), ("!A:1:5 B:1:6", "B"), (both, "BC")]);
+    follows(&[("A:1:5 B:1:5", "AB"), ("A:1:6 B:1:5", "B"), ("A:1:6", "A")]);
+}
+
+#[test]
+fn an_agent_stays_with_a_sole_voter_that_gets_a_second_one() {
+    for (pool, used) in [("A:1:5 B:1:6 C:1:6", "A"), ("A:1:5 B:1:4", "B"), ("!A:1:5 B:1:6", "B"), ("A:2:5 B:1:6", "B")]
+    {
+        follows(&[("A:1:4", "A"), (pool, used)]);
+    }
+}
+
+#[test]
+fn an_agent_without_a_history_takes_the_largest() {
+    follows(&[("A:1:5 B:1:5 C:1:6 !D:1:6 !E:1:6", "AB")]);
+    follows(&[("A:1:5 B::6", "A")]);
+    follows(&[("D:1:4", "D"), ("A:1:5 B:2:6 C:2:6", "A")]);
+}
+
+#[test]
+fn servers_without_a_history_are_used_unless_there_are_two() {
+    follows(&[("A B:1", "AB"), ("A B:1 D:1:5 E:2", "ABD"), ("A B:1 C:1:6 D:1:5", "D")]);
+}
+
+#[test]
+fn an_agent_takes_the_id_of_rebuilt_servers() {
+    let pin = |cluster, history| Pin { cluster: Some(cluster), history: Some(history), voters: 1 };
+
+    assert_eq!(follows(&[("A:1:5", "A"), ("!A:1:5", "")]).pin(), pin(1, 5));
+    assert_eq!(follows(&[("A:1:5", "A"), ("A:2:6", "A")]).pin(), pin(2, 6));
+}
+
+#[test]
+fn a_restarted_agent_returns_to_its_history_if_it_has_heard_of_the_other_first() {
+    for (later, used) in [(Duration::ZERO, "A"), (2 * STARTING, "B")] {
+        let mut agent = follows(&[("A:1:5", "A")]).restarted();
+        assert_eq!(agent.sees("B:1:6"), "B");
+
+        agent.after(later);
+        assert_eq!(agent.sees("A:1:5 B:1:6"), used);
+    }
+}
+
+#[test]
+fn an_agent_leaves_stopped_servers_before_gossip_gives_them_up() {
+    let mut agent = follows(&[("A:1:5 B:1:5", "AB"), ("A:1:5 B:1:5 C:1:6", "AB")]);
+
+    assert_eq!(agent.hears("A", Reply::PingRefused), "AB");
+    assert_eq!(agent.hears("B", Reply::PingTimedOut), "AB");
+    assert_eq!(agent.hears("B", Reply::PingRefused), "C");
+    assert_eq!(agent.after(OUTAGE_MAX), "C");
+}
+
+#[test]
+fn an_agent_returns_soon_to_a_history_that_has_served_beside_another() {
+    for (outage, used) in [(OUTAGE_MAX / 2, "A"), (2 * OUTAGE_MAX, "B")] {
+        let mut agent = follows(&[("A:1:5", "A"), ("A:1:5 B:1:6", "A")]);
+        agent.hears("A", leads());
+        assert_eq!(agent.sees("!A:1:5 B:1:6"), "B");
+
+        agent.after(outage);
+        assert_eq!(agent.sees("A:1:5 B:1:6"), used);
+    }
+}
+
+#[test]
+fn a_join_wins_unless_the_own_history_has_a_leader() {
+    for (reply, used) in [(Reply::Pong { leader: None }, "B"), (leads(), "A")] {
+        let mut agent = follows(&[("A:1:5", "A"), ("A:1:5 B:1:6", "A")]);
+        agent.selector.obey_join(agent.now);
+
+        assert_eq!(agent.hears("A", reply), "A");
+        assert_eq!(agent.after(ELECTION_MAX), used);
+    }
+}
+
+#[test]
+fn an_agent_that_has_had_several_servers_waits_before_it_uses_an_empty_one() {
+    let waiting = || {
+        let mut agent = follows(&[("A:1:5 B:1:5 C:1:5", "ABC"), ("A:1:5 !B:1:5 !C:1:5", "A")]).restarted();
+        assert_eq!(agent.sees("A::6"), "");
+        agent
+    };
+
+    assert_eq!(waiting().sees("A::6 B:1:5"), "B");
+    assert_eq!(waiting().sees("A:2:6"), "A", "a client has written to it");
+    assert_eq!(waiting().after(OUTAGE_MAX), "A");
+
+    let mut ordered = waiting();
+    ordered.selector.obey_join(ordered.now);
+    assert_eq!(ordered.after(Duration::ZERO), "A");
+
+    follows(&[("A:1:5", "A"), ("A::6", "A")]);
+}

@@ -1,0 +1,105 @@
+//! The operator's `remove-peer` and `join` win over the automation, and client agents wait for their own servers.
+
+use std::fs;
+
+use conformance::Agent;
+
+use crate::faults::upkeep::{Server, three, voters, writes};
+use crate::fixture::{FAST, Fixture, client, lan, leading, server, this};
+use crate::harness::{Home, wait_until};
+use crate::netns::in_own_network;
+
+const REFUSAL: &str = "it was removed with remove-peer";
+
+fn has(agent: &Agent, key: &str) -> bool {
+    agent.get(format!("/v1/kv/{key}?stale")).send().code == 200
+}
+
+#[test]
+fn a_removed_server_stays_out_under_the_next_leader_until_it_restarts() {
+    in_own_network(|net| {
+        let mut servers = three(net);
+        let latest = format!("is now {}", state::Level::LATEST);
+        wait_until("the cluster has its level", || servers.iter().all(|server| server.home.log().contains(&latest)));
+
+        let Server { node: _node, home, process } = servers.remove(0);
+        let id = fs::read_to_string(home.data_dir().join("node-id")).expect("the server has run");
+        let asked = &servers[0].process;
+        asked.delete(format!("/v1/operator/raft/peer?id={id}")).status(200);
+
+        wait_until("each of the others has refused it as the leader", || {
+            asked.post("/v1/operator/raft/transfer-leader", "").send();
+            std::thread::sleep(std::time::Duration::from_secs(1));
+            servers.iter().all(|server| server.home.log().contains(REFUSAL))
+        });
+        wait_until("it tells client agents to stay away", || this(&process)["Member"]["Tags"]["curule_side"] == "out");
+        wait_until("two servers vote", || voters(asked).len() == 2);
+
+        process.crash();
+        let _process = home.start_alone();
+        wait_until("it votes again", || voters(asked).len() == 3);
+    });
+}
+
+#[test]
+fn a_join_wins_once_the_own_cluster_has_no_leader() {
+    let mut old = Fixture::servers(3).start_for_faults();
+    let (_home, agent) = client("c1", FAST, &old);
+    wait_until("the old cluster has a write", || writes(&agent, "old"));
+
+    let (_new_home, new) = server("new", FAST, &["-bootstrap-expect=1"], &[]);
+    wait_until("the new cluster has an ID", || {
+        writes(&new, "new") && this(&new)["Member"]["Tags"]["curule_cluster"].is_string()
+    });
+    let join = format!("/v1/agent/join/{}", lan(&new));
+    agent.put(join.clone(), "").status(500).contains("refusing to merge two clusters");
+
+    let (_last_home, last) = old.remove((leading(&old) + 1) % 3);
+    drop(old);
+    wait_until("the last server has no leader", || last.get("/v1/status/leader").json() == "");
+
+    agent.put(join.clone(), "").status(200);
+    wait_until("the client agent uses the new server", || has(&agent, "new"));
+
+    // A server keeps its files, and waits for a further order.
+    last.put(join, "").status(200);
+    wait_until("doctor names both histories", || {
+        new.get("/v1/operator/doctor").send().text().contains("histories_differ")
+    });
+    assert!(has(&last, "old") && has(&agent, "new"));
+}
+
+#[test]
+fn a_client_agent_does_not_write_to_an_empty_server_that_stands_in_for_three() {
+    in_own_network(|net| {
+        let servers = three(net);
+        let node = net.node(9);
+        let home = Home::bare().config(r#"performance { rpc_hold_timeout = "1s" }"#).flag("-node=c1");
+        let home = home.flag(format!("-retry-join={}", servers[0].node.address())).flag("-retry-interval=1s");
+        let data = format!("-data-dir={}", home.data_dir().display());
+        let home = node.houses(home.flag(data));
+
+        let agent = home.start_alone();
+        wait_until("all have the key", || writes(&agent, "kept") && servers.iter().all(|it| has(&it.process, "kept")));
+        let saved = home.data_dir().join("serf/cluster.json");
+        wait_until("it has saved them", || fs::read_to_string(&saved).is_ok_and(|text| text.contains(r#""voters":3"#)));
+
+        agent.crash();
+        let mut stopped = Vec::new();
+        for Server { node, home, process } in servers {
+            process.crash();
+            stopped.push((node, home));
+        }
+
+        let (_first_node, first) = stopped.remove(0);
+        fs::remove_dir_all(first.data_dir()).expect("the directory is ours");
+        let first = first.flag("-bootstrap-expect=1");
+        let stand_in = first.start();
+        let agent = home.start_alone();
+        home.logged("an empty server leads alone");
+        assert!(!writes(&agent, "lost"));
+
+        let _others: Vec<_> = stopped.iter().map(|(_, home)| home.start_alone()).collect();
+        wait_until("all have the old data", || has(&agent, "kept") && has(&stand_in, "kept"));
+    });
+}
