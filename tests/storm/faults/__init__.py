@@ -1,6 +1,7 @@
 """All kinds of faults, by name."""
 
 from faults.bandwidth import SlowLink
+from faults.copies import Copies, RecoveredCopies
 from faults.data import DamagedData, LostData, OldData
 from faults.disk import FailingDisk, FullDisk, HungDisk, LargeWrites, SlowDisk
 from faults.fault import Fault
@@ -24,11 +25,11 @@ _ALL: list[type[Fault]] = [
     *(LostData, DamagedData, OldData),
     *(WholeRestore, InterruptedRestore, LostMajority),
     *(Shrink, Replace, Move, SlowLink),
-    *(PastImage, BlankFounder, StalePeers, CorrectedPeers),
+    *(PastImage, BlankFounder, StalePeers, CorrectedPeers, Copies, RecoveredCopies),
     *(BlockedRpc, HangingTargets, SilentZone, Rollout),
 ]
 FAULTS = {fault.name: fault for fault in _ALL}
 BY_HAND = [fault.name for fault in _ALL if not fault.needs_managed]
 # These replace a host's identity, or need `bootstrap_expect`.
-_NOT_MANAGED = (Upgrade, LostData, DamagedData, Shrink, Replace, Move, PastImage, BlankFounder)
+_NOT_MANAGED = (Upgrade, LostData, DamagedData, Shrink, Replace, Move, PastImage, BlankFounder, Copies, RecoveredCopies)
 MANAGED = [fault.name for fault in _ALL if fault not in _NOT_MANAGED]
