@@ -11,6 +11,7 @@ class Count(str, Enum):
     DEAD = "seconds with a dead instance"
     LOST_LOCKS = "lost locks"
     LOST_REGISTRATIONS = "lost registrations"
+    LOST_KEYS = "lost keys"
     HANDLER_RUNS = "runs of a handler"
     LATE_HANDLER_RUNS = "runs of a handler after a minute"
     SURPLUS_RESTARTS = "restarts of a program beyond three"

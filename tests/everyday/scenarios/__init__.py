@@ -8,7 +8,9 @@ from scenarios import (
     discovery,
     hosts,
     main_job,
+    resizing,
     resolvers,
+    runbooks,
     servers,
     stops,
     templates,
@@ -28,6 +30,8 @@ MODULES = (
     tokens,
     hosts,
     servers,
+    resizing,
+    runbooks,
 )
 
 SCENARIOS = {scenario.name: scenario for module in MODULES for scenario in module.SCENARIOS}
