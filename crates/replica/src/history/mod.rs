@@ -15,6 +15,8 @@ mod hello;
 mod identity;
 mod lineage;
 mod memory;
+#[cfg(test)]
+mod model;
 mod rule;
 mod writes;
 
