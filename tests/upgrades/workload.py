@@ -136,6 +136,8 @@ class Workload:
         variation: Json = self.mostly(
             {}, {"Output": "x"}, {"Type": "ttl"}, {"ServiceTags": []}, {"Definition": {"Header": {}}},
             {"Definition": {"TCP": "127.0.0.1:1", "Interval": "1s"}},
+            # Sessions on its node then have an author for the timelines, as all writes of the catalog have.
+            {"Type": "session", "Definition": {"SessionName": "random"}},
             {"Definition": {"TCP": "127.0.0.1:1", "SuccessBeforePassing": 2, "FailuresBeforeWarning": 1, "FailuresBeforeCritical": 3}})
         name = f"of-{service}" if service else self.pick(*CHECKS)
         status = self.mostly("passing", "warning", "critical")

@@ -18,6 +18,7 @@ use state::member::MemberRecord;
 use state::peering::PeeringCommand;
 use state::receipt::WriteId;
 use state::snapshot::{Foreign, Record, Restore};
+use state::timeline::TimelineRecord;
 use state::tombstone::Tombstone;
 use state::{Command, Index, Level, Limits, State};
 use wire::log_entry::{self, MessageType};
@@ -52,7 +53,7 @@ const KEY_HISTORY: MessageType = MessageType::new(118).expect("the highest bit i
 const MEMBER: MessageType = MessageType::new(117).expect("the highest bit is not set");
 /// Curule's record of receipts, and its entry with a [`WriteId`]. The entry of the write's command follows that.
 const RECEIPT: MessageType = MessageType::new(112).expect("the highest bit is not set");
-/// The row of the index table that carries TTLs, history and members. Consul stores the row, with the index zero.
+/// The row of the index table that carries TTLs, history, members and timelines. Consul stores the row, with the index zero.
 const EXTENSION_ROW: &str = "curule-extension";
 /// Flags entries that older versions may skip.
 pub(crate) const IGNORABLE: u8 = 128;
@@ -307,6 +308,15 @@ struct IndexRow {
     /// It comes with an empty `extension`, so that older releases store nothing for the row.
     #[serde(skip_serializing_if = "Option::is_none")]
     member: Option<MemberRecord>,
+    /// The same holds for this one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    timeline: Option<TimelineRecord>,
+}
+
+impl IndexRow {
+    fn empty_extension() -> Self {
+        IndexRow { key: EXTENSION_ROW.to_owned(), extension: Some(Box::default()), ..IndexRow::default() }
+    }
 }
 
 /// Consul reads and writes `ModifyIndex`. The releases of levels 1 and 2 use `Index`.
@@ -396,9 +406,10 @@ fn write_record(writer: &mut state_bin::Writer<&mut dyn Write>, record: Record) 
             writer.write(MessageType::INDEX, &row)
         }
         Record::Member(record) => {
-            let key = EXTENSION_ROW.to_owned();
-            let row = IndexRow { key, value: Index(0), extension: Some(Box::default()), member: Some(record) };
-            writer.write(MessageType::INDEX, &row)
+            writer.write(MessageType::INDEX, &IndexRow { member: Some(record), ..IndexRow::empty_extension() })
+        }
+        Record::Timeline(record) => {
+            writer.write(MessageType::INDEX, &IndexRow { timeline: Some(record), ..IndexRow::empty_extension() })
         }
         Record::Foreign(foreign) => {
             let kind = MessageType::new(foreign.kind).ok_or(Error::UnknownKind(foreign.kind))?;
@@ -474,6 +485,7 @@ pub(crate) fn read_record(kind: MessageType, body: &[u8], no_session: &Arc<str>)
         RECEIPT => Record::Receipt(value(body)?),
         MessageType::INDEX => match value(body)? {
             IndexRow { member: Some(record), .. } => Record::Member(record),
+            IndexRow { timeline: Some(record), .. } => Record::Timeline(record),
             IndexRow { extension: Some(record), .. } => Record::KvExtension(record),
             IndexRow { key, value, .. } => Record::Index { name: key, value },
         },

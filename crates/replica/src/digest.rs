@@ -79,6 +79,7 @@ fn table(record: &Record) -> Option<&'static str> {
         Record::Session(_) => "sessions",
         Record::Kv(_) | Record::KvExtension(_) => "kv",
         Record::Member(_) => "members",
+        Record::Timeline(_) => "timelines",
         Record::PreparedQuery(_) => "prepared-queries",
         Record::Autopilot(_) | Record::SystemMetadata(_) | Record::FeatureGates(_) => "settings",
         Record::CaRoot(_) | Record::CaProviderState(_) | Record::CaConfig(_) => "ca",

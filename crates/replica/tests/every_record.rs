@@ -50,6 +50,7 @@ fn kind(record: &Record) -> &'static str {
         Record::Restored(_) => "restored",
         Record::Receipt(_) => "receipt",
         Record::Member(_) => "member",
+        Record::Timeline(_) => "timeline",
         Record::FeatureLevel(_) => "feature level",
         Record::Index { .. } => "index",
         Record::Foreign(_) => "foreign",
@@ -57,7 +58,7 @@ fn kind(record: &Record) -> &'static str {
     }
 }
 
-const KINDS: usize = 32;
+const KINDS: usize = 33;
 
 fn decode<T: DeserializeOwned>(text: &str) -> T {
     json::from_slice(text.as_bytes(), Options::STRICT).unwrap()
@@ -76,7 +77,8 @@ fn full() -> State {
         Command::Register(decode(
             r#"{"ID": "11111111-2222-3333-4444-555555555555", "Node": "n", "Address": "10.0.0.1", "NodeMeta": {"k": "v"},
                 "TaggedAddresses": {"wan": "1.2.3.4"}, "Service": {"ID": "web1", "Service": "web", "Tags": ["a"], "Port": 80},
-                "Checks": [{"Node": "n", "CheckID": "c", "Name": "c", "Status": "passing", "ServiceID": "web1"}]}"#,
+                "Checks": [{"Node": "n", "CheckID": "c", "Name": "c", "Status": "passing", "ServiceID": "web1"}],
+                "Author": {"Time": "2026-01-01T00:00:00Z"}}"#,
         )),
         Command::CoordinateBatchUpdate(decode(r#"[{"Node": "n", "Coord": {"Vec": [1.5, -2], "Error": 0.5}}]"#)),
         Command::Session(decode(r#"{"Op": "create", "Session": {"ID": "one", "Node": "n", "TTL": "15s"}}"#)),

@@ -9,6 +9,7 @@ use net::meter::millis;
 use replica::codec;
 use state::kv::history::Stamp;
 use state::receipt::{Skip, WriteId};
+use state::timeline::accessor_of;
 use state::txn::{TxnRead, TxnResponse};
 use state::{Command, Outcome, ReadSet};
 use tokio::sync::oneshot;
@@ -61,11 +62,13 @@ impl Server {
             }
         }
         self.refuse_growth(&command, &state)?;
-        command.stamp(&state, || {
-            let anonymous = may.secret().map(|_| state::acl::ANONYMOUS_ID);
-            let (accessor, subject) = (may.accessor().or(anonymous).map(Arc::from), may.subject().map(Arc::from));
-            Stamp { time: wall_clock(), accessor, subject }
+        let accessor = accessor_of(may);
+        command.stamp(&state, || Stamp {
+            time: wall_clock(),
+            accessor: accessor.map(Arc::from),
+            subject: may.subject().map(Arc::from),
         });
+        command.set_author(&state, wall_clock, accessor);
         let level = state.level();
         drop(state);
         if let Command::Txn(request) = &command

@@ -11,7 +11,7 @@ use crate::watch::Journal;
 use crate::{
     Error, Index, Level, State, Topic, Touched, acl, autopilot, ca, catalog, config_entry, coordinate, feature_gate,
     feature_level, federation_state, intention, kv, member, peering, prepared_query, session, system_metadata,
-    tombstone, txn, virtual_ip,
+    timeline, tombstone, txn, virtual_ip,
 };
 
 /// A change of state, ready to be replicated.
@@ -110,6 +110,8 @@ pub struct Apply {
     pub(crate) journal: Journal,
     /// What the history records about the keys that change.
     pub(crate) author: (Cause, Option<Stamp>),
+    /// What the timelines record about the instances that change.
+    pub(crate) timeline_author: Option<Box<timeline::Author>>,
 }
 
 impl Apply {
@@ -120,6 +122,7 @@ impl Apply {
             effects: Vec::new(),
             journal: Journal::default(),
             author: Default::default(),
+            timeline_author: None,
         }
     }
 

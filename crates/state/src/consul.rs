@@ -176,6 +176,8 @@ impl Record {
         match &mut self {
             // Each program has its own set of table indexes. Unsupported records are reported as left out.
             Record::Index { .. } | Record::Foreign(_) => return None,
+            // Consul drops it.
+            Record::Timeline(_) => return None,
             // Each leader writes it again.
             Record::FederationState(_) => return None,
             Record::AclAuthMethod(_) if !version.keeps_auth_methods() => return None,

@@ -154,6 +154,7 @@ impl Command {
     #[must_use]
     pub fn level(&self) -> Level {
         match self {
+            _ if self.has_author() => Level::TIMELINE,
             Command::KeyHistory(request) if !request.elapsed.is_zero() => Level::REPAIR,
             Command::KeyHistory(HistoryRequest { stamp, .. })
             | Command::Kvs(kv::KvsRequest { stamp: Some(stamp), .. })

@@ -50,6 +50,7 @@ mod scenario;
 pub mod session;
 pub mod snapshot;
 pub mod system_metadata;
+pub mod timeline;
 pub mod tombstone;
 mod topic;
 pub mod txn;
@@ -82,6 +83,7 @@ pub struct State {
     pub(crate) indexes: Indexes,
     pub(crate) catalog: catalog::Table,
     pub(crate) health: health::Table,
+    pub(crate) timelines: timeline::Table,
     pub(crate) coordinate: coordinate::Table,
     pub(crate) session: session::Table,
     pub(crate) kv: kv::Table,
@@ -154,9 +156,13 @@ impl State {
     }
 
     /// Applies one committed command. `index` is its log index and must increase with each call.
-    pub fn apply(&mut self, index: Index, command: Command) -> Applied {
+    pub fn apply(&mut self, index: Index, mut command: Command) -> Applied {
         let mut apply = Apply::new(index);
+        apply.timeline_author = command.author_mut().and_then(Option::take);
         let outcome = command::dispatch(self, &mut apply, command);
+        if !matches!(outcome, Outcome::Failed(_)) {
+            timeline::record(self, &mut apply);
+        }
         self.applied = self.applied.max(index);
         apply.finish(outcome)
     }
@@ -170,6 +176,11 @@ impl State {
         self.advance(index);
         self.level = level;
         self.receipts = if level >= Level::RECEIPTS { receipt::Table::after(index) } else { receipt::Table::default() };
+        if level >= Level::TIMELINE {
+            self.timelines.note_restore();
+        } else {
+            self.timelines = timeline::Table::default();
+        }
         if self.follows(Rule::HistoryKnowsRestores) {
             self.history.note_restore(kv::history::Gap { archive, restore: index });
         }

@@ -16,7 +16,7 @@ use crate::federation_state::{self, FederationState, FederationStateRequest};
 use crate::peering::{self, imports};
 use crate::{
     Index, Level, State, acl, autopilot, ca, catalog, config_entry, coordinate, feature_gate, intention, kv, member,
-    migration, prepared_query, receipt, session, system_metadata, tombstone, virtual_ip,
+    migration, prepared_query, receipt, session, system_metadata, timeline, tombstone, virtual_ip,
 };
 
 /// One record of a snapshot.
@@ -34,6 +34,8 @@ pub enum Record {
     KvExtension(Box<kv::extension::Extension>),
     /// A part of a managed cluster. Consul drops it.
     Member(member::MemberRecord),
+    /// A part of the timelines of services. Consul drops it.
+    Timeline(timeline::TimelineRecord),
     /// Type 5.
     Tombstone(tombstone::Tombstone),
     /// Type 7.
@@ -185,6 +187,7 @@ impl State {
             .chain(self.federation_state.values().cloned().map(Record::FederationState))
             .chain(self.peering.records())
             .chain(self.member.records().map(Record::Member))
+            .chain(self.timelines.records().map(Record::Timeline))
             .chain(foreign)
             .chain(indexes)
             .chain(imports::index_records(self))
@@ -234,6 +237,7 @@ impl Restore {
             }
             Record::KvExtension(record) => kv::extension::restore(state, *record),
             Record::Member(record) => state.member.restore(record),
+            Record::Timeline(record) => state.timelines.restore(record),
             Record::Tombstone(stone) => state.tombstone.restore(stone, &mut state.indexes),
             Record::PreparedQuery(query) => state.prepared_query.restore(*query, &mut state.indexes),
             Record::Autopilot(config) => state.autopilot.restore(config, &mut state.indexes),

@@ -33,6 +33,8 @@ pub enum Topic {
     Service(Folded),
     /// The mesh proxies and Connect-native instances of one service.
     Connect(Folded),
+    /// What changes the timelines of all services, such as their total limit. A new entry touches `Service`.
+    Timelines,
     /// The set of all checks.
     Checks,
     /// The checks of one node.

@@ -13,6 +13,7 @@ use crate::health::HealthCheck;
 use crate::kv::history::{Cause, Stamp};
 use crate::peering::imports;
 use crate::session::Session;
+use crate::timeline::Author;
 use crate::{Apply, Error, Found, Outcome, Query, ReadSet, Rule, State, Topic, catalog, health, kv, session};
 
 /// An operation on a node, service or check.
@@ -95,6 +96,9 @@ pub struct TxnRequest {
     /// Set if one of the keys has a history (see [`crate::Command::stamp`]).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stamp: Option<Stamp>,
+    /// For the timelines of services (see [`crate::Command::set_author`]).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub author: Option<Box<Author>>,
 }
 
 /// The result of one operation: exactly one field is set.

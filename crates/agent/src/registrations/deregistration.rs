@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use acl::{AllowAll, Authorizer};
+use acl::{AllowAll, Authorizer, Need};
 use cluster::features::deregistration::{Announcement, Orders, TakeOrder};
 use gossip::serf::consul::CURULE_LEVEL_TAG;
 use gossip::serf::member::MemberStatus;
@@ -24,6 +24,21 @@ pub(crate) const EVENT: &str = "curule:deregister";
 static TICKETS_AT_ONCE: Semaphore = Semaphore::const_new(64);
 /// A request for an unknown service waits this long for the names of other nodes.
 const OWNERS_WAIT: Duration = Duration::from_secs(1);
+
+/// The caller behind an order. The leader has checked its permission.
+struct Ordered {
+    accessor: String,
+}
+
+impl Authorizer for Ordered {
+    fn allows(&self, _need: Need<'_>) -> bool {
+        true
+    }
+
+    fn accessor(&self) -> Option<&str> {
+        Some(&self.accessor)
+    }
+}
 
 impl Agent {
     /// The first few other nodes that have a service with this ID. Empty if the servers cannot tell in time.
@@ -82,7 +97,8 @@ impl Agent {
         match self.local().service(id) {
             Some(own) if order.covers(&own.service) => {
                 let expected = Some(Arc::clone(&own.written));
-                self.change_itself(Change::DeregisterService { id: id.clone(), expected }).await?;
+                let caller: Arc<dyn Authorizer> = Arc::new(Ordered { accessor: order.accessor.clone() });
+                self.change(Change::DeregisterService { id: id.clone(), expected }, &caller).await?;
                 tracing::info!(target: "agent", service = %id, "deregistered a service for another agent");
             }
             Some(_) => return Err(cluster::Error::other(format!("the service {id:?} has been replaced"))),

@@ -17,7 +17,9 @@ use local::Now;
 use local::change::Change;
 use local::owner::{Effect, Input, Notice, Owner, Request};
 use local::sync::Outcome;
+use state::health::{HealthCheck, PASSING};
 use state::member::Refusal;
+use state::timeline::check_output_for_records;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Duration, Instant, sleep_until};
 
@@ -254,9 +256,21 @@ impl Task {
     }
 }
 
+/// Compat: people alert on the words of the warnings. Consul repeats them at each run.
+fn log_status(own: &HealthCheck, has_missed_ttl: bool) {
+    let check = own.check_id.as_str();
+    let output = check_output_for_records(&own.output).replace(char::is_control, " ");
+
+    match own.status.as_str() {
+        PASSING => tracing::info!(target: "agent", check, output, "Check is now passing"),
+        _ if has_missed_ttl => tracing::warn!(target: "agent", check, output, "Check missed TTL, is now critical"),
+        status => tracing::warn!(target: "agent", check, output, "Check is now {status}"),
+    }
+}
+
 fn log(notice: Notice) {
     match notice {
-        Notice::MissedTtl { check_id } => tracing::warn!(check = %check_id, "check missed its TTL and is now critical"),
+        Notice::Status { check, has_missed_ttl } => log_status(&check, has_missed_ttl),
         Notice::Reaped { service_id } => {
             tracing::info!(service = %service_id, "deregistering a service that was critical for too long");
         }

@@ -9,6 +9,7 @@ use state::catalog::{
     CatalogGatewayServices, CatalogListNodes, CatalogListServices, CatalogNodeServiceList, CatalogNodeServices,
     CatalogServiceNodes, DeregisterRequest, NodeQuery, NodeService, NodesQuery, RegisterRequest, ServiceQuery,
 };
+use state::timeline::{Author, Cause};
 
 use crate::Api;
 use crate::http::{
@@ -23,6 +24,7 @@ const HEARTBEAT: &str = "/v1/catalog/heartbeat/";
 pub fn routes() -> Vec<Route> {
     let guard = Guard::Executed;
     vec![
+        super::timeline::route(),
         Route {
             pattern: "/v1/catalog/register",
             methods: &["PUT"],
@@ -108,6 +110,7 @@ async fn register(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply
     let mut request: RegisterRequest = decode::strict(&body).map_err(|error| undecoded(&error))?;
     let there = of_body(api, caller, &mut request.datacenter);
     let caller = there.as_ref().unwrap_or(caller);
+    request.author = None;
     caller.cluster(api).write(Command::Register(request), &caller.may).await?;
     Ok(Reply::encoded(Bytes::from_static(b"true")))
 }
@@ -117,6 +120,7 @@ async fn deregister(api: &Api, req: &mut Request, caller: &Caller) -> Result<Rep
     let mut request: DeregisterRequest = decode::strict(&body).map_err(|error| undecoded(&error))?;
     let there = of_body(api, caller, &mut request.datacenter);
     let caller = there.as_ref().unwrap_or(caller);
+    request.author = Some(Author::of_removal(Cause::Deregistration, &api.agent.settings().node_name));
     caller.cluster(api).write(Command::Deregister(request), &caller.may).await?;
     Ok(Reply::encoded(Bytes::from_static(b"true")))
 }

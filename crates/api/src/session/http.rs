@@ -204,7 +204,8 @@ async fn destroy(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply,
 }
 
 async fn write(api: &Api, caller: &Caller, op: &str, session: Session) -> Result<Outcome, Failure> {
-    let request = SessionRequest { datacenter: api.settings.datacenter.clone(), op: op.to_owned(), session };
+    let request =
+        SessionRequest { datacenter: api.settings.datacenter.clone(), op: op.to_owned(), session, author: None };
     Ok(caller.cluster(api).write(Command::Session(request), &caller.may).await?)
 }
 

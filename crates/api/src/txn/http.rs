@@ -7,6 +7,7 @@ use http::StatusCode;
 use serde::Serialize;
 use state::catalog::Node;
 use state::kv::Entry;
+use state::timeline::{Author, Cause};
 use state::txn::{CheckOp, KvOp, NodeOp, Op, ServiceOp, TxnError, TxnRead, TxnRequest, TxnResponse, Verb};
 use state::{Command, Index, Outcome};
 
@@ -58,7 +59,9 @@ async fn serve(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, F
             }
         }
     }
-    let request = TxnRequest { datacenter: api.settings.datacenter.clone(), ops, stamp: None };
+    let may_remove = ops.iter().any(|op| op.service.is_some() || op.node.is_some());
+    let author = may_remove.then(|| Author::of_removal(Cause::Deregistration, &api.agent.settings().node_name));
+    let request = TxnRequest { datacenter: api.settings.datacenter.clone(), ops, stamp: None, author };
     let unknown: Vec<usize> = refusals.iter().map(|refusal| refusal.op_index).collect();
     // Only the leader checks permissions here; other agents forward the request.
     let leader = caller.cluster(api).server().filter(|server| server.is_leader() && !caller.may.is_undecided());

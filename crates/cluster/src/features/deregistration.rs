@@ -16,6 +16,7 @@ use acl::Authorizer;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use state::catalog::{CatalogServiceOwners, DeregisterRequest, NodeService, Permit, SERF_HEALTH};
+use state::timeline::accessor_of;
 use state::{Command, Level, Query, ReadSet, State, Topic};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
@@ -38,6 +39,8 @@ pub struct Order {
     pub service_id: String,
     service_name: String,
     destination: String,
+    /// The caller's token, for the timeline.
+    pub accessor: String,
 }
 
 impl Order {
@@ -169,7 +172,8 @@ impl Endpoint for DeregisterAnywhere {
         }
 
         let (service_name, destination) = (service.service.clone(), service.proxy.destination_service_name.clone());
-        let open = orders.open(Order { node: node.clone(), service_id, service_name, destination })?;
+        let accessor = accessor_of(&**may).unwrap_or_default().to_owned();
+        let open = orders.open(Order { node: node.clone(), service_id, service_name, destination, accessor })?;
         let is_gone = |state: &State, seen: &mut ReadSet| {
             seen.note(Topic::Node(node.as_str().into()));
             state

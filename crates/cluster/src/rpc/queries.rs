@@ -109,6 +109,8 @@ one_field!(KvAt, "Entries");
 one_field!(KvVersions, "Versions");
 one_field!(KvTimeline, "Changes");
 one_field!(KvRetentions, "Retentions");
+one_field!(state::timeline::ServiceTimeline, "Timeline");
+one_field!(state::timeline::VanishedServices, "Services");
 one_field!(state::catalog::CatalogServiceOwners, "Nodes");
 one_field!(ConfigEntryResolvedExports, "Services");
 one_field!(PolicyRead, "Policy");

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 
 use state::{
     Level, Query, acl, autopilot, ca, catalog, config_entry, coordinate, discovery_chain, feature_gate,
-    federation_state, health, intention, kv, peering, prepared_query, session, txn, usage, virtual_ip,
+    federation_state, health, intention, kv, peering, prepared_query, session, timeline, txn, usage, virtual_ip,
 };
 
 use super::Discovery;
@@ -133,6 +133,8 @@ declare! {
     session::NodeSessions: FIRST;
     session::SessionGet: FIRST;
     session::SessionList: FIRST;
+    timeline::ServiceTimeline: TIMELINE.only_in_curule("the timeline of a service");
+    timeline::VanishedServices: TIMELINE.only_in_curule("the timeline of a service");
     txn::TxnRead: FIRST.with_later_fields(LATER_IN_TXN).timed("consul.txn.read");
     usage::OperatorUsage: FIRST.since_consul([1, 15, 0]).exempt();
     virtual_ip::VirtualIpGet: MESH.since_consul([1, 11, 0]);

@@ -168,6 +168,8 @@ pub(super) fn all() -> Vec<Method> {
         query::<state::kv::history::KvTimeline>(),
         query::<state::kv::history::KvVersions>(),
         run::<state::kv::history::HistoryRequest>(),
+        query::<state::timeline::ServiceTimeline>(),
+        query::<state::timeline::VanishedServices>(),
         query::<state::session::SessionGet>(),
         query::<state::session::SessionList>(),
         query::<state::session::NodeSessions>(),

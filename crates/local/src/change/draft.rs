@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use state::catalog::{NodeService, Proxy};
 use state::health::HealthCheck;
+use state::timeline::Cause;
 use state::{Error, Folded};
 
 use crate::check::definition::{CheckType, Kind};
@@ -44,8 +45,13 @@ pub(crate) struct Draft {
     pub heartbeats: Vec<(String, Status, String)>,
     /// The checks that should be exposed, but cannot be.
     pub unexposed: Vec<String>,
+    /// The check whose TTL has ended.
+    pub missed_ttl: Option<String>,
     /// The services whose aliases must be evaluated.
     alias_targets: BTreeSet<Folded>,
+    /// Why this change removes services, and the token of its request.
+    pub(super) removal_cause: Cause,
+    pub(super) accessor: String,
 }
 
 /// A check to be registered.
@@ -77,7 +83,10 @@ impl Draft {
             stale_files: BTreeSet::new(),
             heartbeats: Vec::new(),
             unexposed: Vec::new(),
+            missed_ttl: None,
             alias_targets: BTreeSet::new(),
+            removal_cause: Cause::Deregistration,
+            accessor: String::new(),
         }
     }
 
@@ -144,7 +153,11 @@ impl Draft {
     pub(super) fn remove_service(&mut self, id: &str) {
         let checks: Vec<String> = self.local.checks_of(id).map(|own| own.check.check_id.clone()).collect();
         if let Some(own) = self.local.set_service(id, None) {
-            self.note_removal(StoredRemoval::new(id, "", &own.token, own.source));
+            self.note_removal(StoredRemoval {
+                cause: Some(self.removal_cause),
+                accessor: self.accessor.clone(),
+                ..StoredRemoval::new(id, "", &own.token, own.source)
+            });
         }
         checks.iter().for_each(|check| self.remove_check(check));
         self.alias_targets.insert(Folded::from(id));
@@ -248,6 +261,11 @@ impl Draft {
     /// Records the result of a check. A failure starts the deregistration timer.
     pub(crate) fn set_result(&mut self, id: &str, status: Status, output: &str) {
         self.record(id, status, output, Some(self.now.uptime));
+    }
+
+    pub(crate) fn miss_ttl(&mut self, id: &str, verdict: &Verdict) {
+        self.set_result(id, verdict.status, &verdict.output);
+        self.missed_ttl = Some(id.to_owned());
     }
 
     /// Records the result of a run. An extra run starts no deregistration timer.

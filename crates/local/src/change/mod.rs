@@ -18,6 +18,7 @@ use acl::Authorizer;
 use state::Error;
 use state::catalog::NodeService;
 use state::health::{NODE_MAINTENANCE, SERVICE_MAINTENANCE};
+use state::timeline::accessor_of;
 
 pub(crate) use self::draft::{Draft, Touch};
 pub use self::register::default_check_id;
@@ -120,6 +121,7 @@ impl Change {
                 if expected.as_ref().is_some_and(|expected| *expected != own.written) {
                     return Err(Error::failed(format!("the service {id:?} has been replaced")));
                 }
+                accessor_of(may).unwrap_or_default().clone_into(&mut draft.accessor);
                 draft.deregister_service(id);
             }
             Change::RegisterCheck { definition, token } => draft.register_check(definition, token, Source::Api)?,

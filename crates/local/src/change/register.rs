@@ -6,6 +6,7 @@ use std::sync::Arc;
 use state::Error;
 use state::catalog::NodeService;
 use state::health::{Definition, HealthCheck, PROGRAM_RUNS, SERVICE_MAINTENANCE};
+use state::timeline::Cause;
 use wire::duration::GoDuration;
 
 use super::draft::{Draft, NewCheck, Touch};
@@ -186,6 +187,7 @@ impl Draft {
                 .is_some_and(|(since, patience)| self.now.uptime.saturating_sub(since) > patience)
         });
         let ids: BTreeSet<_> = overdue.map(|own| own.check.service_id.clone()).filter(|id| !id.is_empty()).collect();
+        self.removal_cause = Cause::Timeout;
         ids.iter().for_each(|id| self.deregister_service(id));
         ids
     }

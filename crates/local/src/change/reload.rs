@@ -1,6 +1,7 @@
 //! The services and checks of the configuration files.
 
 use state::Error;
+use state::timeline::Cause;
 
 use super::draft::{Draft, Touch};
 use crate::Source;
@@ -25,6 +26,7 @@ impl Draft {
         let services = self.local.services().filter(|own| own.source == Source::Config).map(|own| &own.written.id);
         let services: Vec<_> = services.filter(|id| is_gone(self.services.get(*id))).cloned().collect();
         checks.iter().for_each(|id| self.remove_check(id));
+        self.removal_cause = Cause::Reload;
         services.iter().for_each(|id| self.deregister_service(id));
         self.finish_startup();
         Ok(())

@@ -19,6 +19,7 @@ use std::time::Duration;
 use acl::Authorizer;
 use state::Error;
 use state::catalog::{NodeService, Proxy};
+use state::health::HealthCheck;
 
 use self::answers::{Answers, Waiter};
 use self::queue::Queue;
@@ -26,6 +27,7 @@ use self::runs::Runs;
 use crate::change::{Change, Draft};
 use crate::check::Verdict;
 use crate::check::definition::CheckType;
+use crate::records::Basis;
 use crate::store::files::{FileId, StoredStatus};
 use crate::store::{Commit, Failure, Loaded};
 use crate::sync::{Call, Item, Listing, Outcome, Sync};
@@ -122,10 +124,12 @@ pub struct Run {
 }
 
 /// An event for the log.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub enum Notice {
-    MissedTtl {
-        check_id: String,
+    /// A check has a new status, or its first result.
+    Status {
+        check: Arc<HealthCheck>,
+        has_missed_ttl: bool,
     },
     Reaped {
         service_id: String,
@@ -266,7 +270,7 @@ impl Owner {
     /// Does what is due, and returns the effects since the last call.
     pub fn poll(&mut self, now: Now) -> Vec<Effect> {
         while let Some((check_id, verdict)) = self.runs.expire(now, &mut self.effects) {
-            self.update(now, |draft| draft.set_result(&check_id, verdict.status, &verdict.output));
+            self.update(now, |draft| draft.miss_ttl(&check_id, &verdict));
         }
         if self.reap_deadline().is_some_and(|at| at <= now.uptime) {
             self.reap(now);
@@ -329,6 +333,7 @@ impl Owner {
     fn apply(&mut self, draft: Draft) -> Vec<Item> {
         let mut items = self.sync.note(&self.local, &draft);
         self.runs.follow(&self.local, &draft, &mut self.effects);
+        self.log_statuses(&draft);
         self.version += u64::from(!items.is_empty());
         if draft.changes_definitions() {
             self.services_version += 1;
@@ -338,6 +343,18 @@ impl Owner {
         self.effects.extend(draft.unexposed.into_iter().map(|check_id| Effect::Log(Notice::NotExposed { check_id })));
         self.local = draft.local;
         items
+    }
+
+    fn log_statuses(&mut self, draft: &Draft) {
+        for id in draft.checks.keys() {
+            let Some((old, new)) = self.local.check(id).zip(draft.local.check(id)) else { continue };
+            let is_first_result = old.basis == Basis::Awaited && new.basis == Basis::Known;
+            let has_missed_ttl = draft.missed_ttl.as_ref() == Some(id);
+
+            if old.status() != new.status() || is_first_result || has_missed_ttl {
+                self.effects.push(Effect::Log(Notice::Status { check: Arc::clone(&new.check), has_missed_ttl }));
+            }
+        }
     }
 
     fn apply_for(&mut self, ticket: u64, draft: Draft) -> Waiter {

@@ -115,10 +115,7 @@ impl Runs {
         let (check_id, verdict) = self.ttls.expire(now)?;
         // The stored status would count again if the clock were set back.
         let status = StoredStatus::new(&check_id, verdict.status, &verdict.output, Duration::ZERO, now);
-        effects.extend([
-            store_status(&check_id, Some(status)),
-            Effect::Log(Notice::MissedTtl { check_id: check_id.clone() }),
-        ]);
+        effects.push(store_status(&check_id, Some(status)));
         Some((check_id, verdict))
     }
 

@@ -167,7 +167,9 @@ impl Rig {
                     return Some(Input::Written { number: call.number, outcome: fault? });
                 }
                 self.writes.push(call.action.to_string());
-                let applied = self.catalog.apply(Index(self.catalog.applied().0 + 1), call.command).outcome;
+                let mut command = call.command;
+                command.set_author(&self.catalog, Default::default, None);
+                let applied = self.catalog.apply(Index(self.catalog.applied().0 + 1), command).outcome;
                 let outcome =
                     if matches!(applied, state::Outcome::Failed(_)) { Outcome::Rejected } else { Outcome::Done };
                 return Some(Input::Written { number: call.number, outcome });

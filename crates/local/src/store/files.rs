@@ -15,6 +15,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use sha2::{Digest, Sha256};
 use state::catalog::NodeService;
 use state::health::HealthCheck;
+use state::timeline::Cause;
 
 use crate::check::Status;
 use crate::check::definition::CheckType;
@@ -111,12 +112,23 @@ pub struct StoredRemoval {
     pub token: String,
     /// A configuration file has defined the record.
     pub is_configured: bool,
+    /// For the service's timeline: why it was removed, and the token of the request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cause: Option<Cause>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub accessor: String,
 }
 
 impl StoredRemoval {
     pub(crate) fn new(service_id: &str, check_id: &str, token: &str, source: Source) -> Self {
         let (service_id, check_id, token) = (service_id.to_owned(), check_id.to_owned(), token.to_owned());
-        StoredRemoval { service_id, check_id, token, is_configured: source == Source::Config }
+        StoredRemoval {
+            service_id,
+            check_id,
+            token,
+            is_configured: source == Source::Config,
+            ..StoredRemoval::default()
+        }
     }
 
     pub(crate) fn source(&self) -> Source {

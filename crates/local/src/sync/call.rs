@@ -6,10 +6,12 @@ use std::sync::Arc;
 use state::Folded;
 use state::catalog::{DeregisterRequest, Node, NodeService, RegisterRequest};
 use state::health::HealthCheck;
+use state::timeline::{Author, Cause};
 use state::txn::{CheckOp, Op, ServiceOp, TxnRequest, Verb};
 use state::{Command, Index};
 
 use crate::Source;
+use crate::store::files::StoredRemoval;
 
 /// A record of this agent in the catalog.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -158,7 +160,7 @@ impl Call {
                 let checks = checks.into_iter().map(|check| CheckOp { verb: Verb::Set, check });
                 let checks = checks.map(|check| Op { check: Some(check), ..Op::default() });
                 let ops = [Op { service: Some(service), ..Op::default() }].into_iter().chain(checks).collect();
-                Command::Txn(TxnRequest { datacenter: node.datacenter.clone(), ops, stamp: None })
+                Command::Txn(TxnRequest { datacenter: node.datacenter.clone(), ops, ..TxnRequest::default() })
             }
         };
         Call::new(Action::Service(service.id.clone()), command, token, None)
@@ -171,10 +173,18 @@ impl Call {
     }
 
     /// The agent's token comes first, because that of the registration has often been deleted already.
-    pub(super) fn removal(node: &Node, item: &Item, id: &str, token_of_record: Option<Token>) -> Self {
+    pub(super) fn removal(node: &Node, item: &Item, id: &str, stored: Option<&StoredRemoval>) -> Self {
+        let token_of_record = stored.map(|removal| Token::of(&removal.token, removal.source()));
+        let mut author = Author::of_removal(Cause::AntiEntropy, &node.node);
+        if let Some(stored) = stored {
+            author.cause = stored.cause;
+            author.accessor.clone_from(&stored.accessor);
+        }
+
         let request = DeregisterRequest {
             datacenter: node.datacenter.clone(),
             node: node.node.clone(),
+            author: matches!(item, Item::Service(_)).then_some(author),
             ..DeregisterRequest::default()
         };
         let (action, request) = match item {

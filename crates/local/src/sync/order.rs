@@ -121,10 +121,7 @@ impl Marks {
     fn call_for(&self, local: &Local, item: &Item) -> (Call, Vec<Folded>, Option<Folded>) {
         let (node, mark) = (&local.settings.node, &self.all[item]);
         let token_of = |own: &LocalService| Token::of(&own.token, own.source);
-        let removal = || {
-            let token = local.removed.get(item).map(|removal| Token::of(&removal.token, removal.source()));
-            Call::removal(node, item, &mark.id, token)
-        };
+        let removal = || Call::removal(node, item, &mark.id, local.removed.get(item).map(AsRef::as_ref));
         match item {
             Item::Node => (Call::node(node), Vec::new(), Some(Folded::default())),
             _ if mark.removes_first => (removal(), Vec::new(), None),

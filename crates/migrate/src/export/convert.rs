@@ -109,6 +109,7 @@ impl<'s> Conversion<'s> {
             }
             Record::FeatureGates(_) => self.release >= Release(2, 1),
             Record::Member(_)
+            | Record::Timeline(_)
             | Record::LockDelay(_)
             | Record::Restored(_)
             | Record::FeatureLevel(_)

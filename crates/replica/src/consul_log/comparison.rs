@@ -135,6 +135,7 @@ fn name(record: &Record) -> (String, String) {
         | Record::LockDelay(_)
         | Record::KvExtension(_)
         | Record::Member(_)
+        | Record::Timeline(_)
         | Record::Restored(_)
         | Record::FeatureLevel(_)
         | Record::Migration(_)

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use state::Command;
+use state::timeline::{Author, Cause};
 use wire::time::GoTime;
 
 use super::{Action, ActionKind, Member, Progress, Report, Settings, Task, TaskContext, Tasks};
@@ -107,6 +109,11 @@ impl Replica {
         let is_checked = action.task.is_some();
         let done = match &mut action.what {
             ActionKind::Write(command) => {
+                if let Command::Deregister(request) = command {
+                    request.author = Some(Author::of_removal(Cause::NodeLeft, ""));
+                }
+                command.set_author(&self.state, || self.wall.now, None);
+
                 let checked = if is_checked { command.prepare(&self.state) } else { Ok(()) };
                 let checked = checked.map_err(|error| Error::Unfit(error.to_string()));
                 let encoded =

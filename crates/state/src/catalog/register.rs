@@ -12,6 +12,7 @@ use super::service::NodeService;
 use super::{proxy, write};
 use crate::health::{self, HealthCheck};
 use crate::peering::{PeeringCommand, imports};
+use crate::timeline::Author;
 use crate::{Apply, Error, Index, Outcome, State};
 
 /// Log message type 0: upserts a node, optionally a service on it, optionally checks.
@@ -36,6 +37,9 @@ pub struct RegisterRequest {
     /// The node's indexes. Zero except in snapshot archives.
     pub create_index: Index,
     pub modify_index: Index,
+    /// For the timelines of services (see [`crate::Command::set_author`]).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub author: Option<Box<Author>>,
 }
 
 /// A separate type, because Consul's errors name it.
@@ -65,6 +69,9 @@ pub struct DeregisterRequest {
     #[serde(rename = "CheckID")]
     pub check_id: String,
     pub peer_name: String,
+    /// For the timelines of services (see [`crate::Command::set_author`]).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub author: Option<Box<Author>>,
 }
 
 impl RegisterRequest {

@@ -255,6 +255,7 @@ fn expel(state: &mut State, apply: &mut Apply, expulsion: Expulsion) -> Result<(
 
 /// Removes a member, and remembers that it must not return.
 pub(super) fn bar(state: &mut State, apply: &mut Apply, member: Member, now: i64) -> Result<(), Error> {
+    apply.timeline_author = Some(crate::timeline::Author::of_expulsion(now));
     if !remove(state, apply, &member.key)? {
         deregister(state, apply, &member);
     }

@@ -27,6 +27,7 @@ use crate::by_id::{ById, Case};
 use crate::catalog::fold;
 use crate::health::HealthCheck;
 use crate::kv::Key;
+use crate::timeline::Author;
 use crate::{Apply, Effect, Error, Folded, Index, Indexes, Outcome, Rule, State, Topic, health, kv, prepared_query};
 
 /// The maximum lock-delay.
@@ -90,6 +91,9 @@ pub struct SessionRequest {
     /// `create` or `destroy`.
     pub op: String,
     pub session: Session,
+    /// For the timelines of services (see [`crate::Command::set_author`]).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub author: Option<Box<Author>>,
 }
 
 /// A value of [`SessionRequest::op`].

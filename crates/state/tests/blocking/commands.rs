@@ -63,7 +63,9 @@ impl Dice {
 
     pub(crate) fn command(&mut self, state: &State) -> Command {
         let theme = if self.below(10) == 0 { self.pick(&THEMES) } else { self.theme };
-        self.pick(theme)(self, state)
+        let mut command = self.pick(theme)(self, state);
+        command.set_author(state, || GoTime::from_unix(state.applied().0.cast_signed(), 0), None);
+        command
     }
 
     fn below(&mut self, bound: usize) -> usize {

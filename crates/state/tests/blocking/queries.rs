@@ -90,6 +90,8 @@ fn services(all: &mut Queries) {
         all.add::<catalog::CatalogListServices>(&fields);
     }
     all.add::<catalog::CatalogServiceList>(&json!({}));
+    all.add::<state::timeline::ServiceTimeline>(&json!({"ServiceName": "Web"}));
+    all.add::<state::timeline::VanishedServices>(&json!({}));
     all.add::<catalog::CatalogServiceOwners>(&json!({"ServiceID": "I"}));
     all.add::<catalog::CatalogServiceNodes>(&json!({"ServiceAddress": "10.1.0.1"}));
     for fields in [

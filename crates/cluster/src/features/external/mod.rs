@@ -26,6 +26,7 @@ use server::ReadMode;
 use state::catalog::Permit;
 use state::health::external::{self, Method};
 use state::health::{CRITICAL, HealthCheck, PASSING, WARNING};
+use state::timeline::{Author, Cause};
 use state::txn::TxnRequest;
 use state::{Command, Level, Outcome, ReadSet, State, Topic};
 use tokio::sync::Notify;
@@ -177,7 +178,8 @@ impl External {
     /// learns of its end.
     async fn store(self: Arc<Self>, board_number: u32, Write { key, ops }: Write) -> Result<bool, Error> {
         let removed = ops.iter().find_map(|op| op.service.as_ref()).map(|op| op.service.id.clone());
-        let request = TxnRequest { datacenter: self.server.config().datacenter.clone(), ops, stamp: None };
+        let author = removed.is_some().then(|| Author::of_removal(Cause::Timeout, ""));
+        let request = TxnRequest { datacenter: self.server.config().datacenter.clone(), ops, stamp: None, author };
         let results = self.server.write(Command::Txn(request), &AllowAll).await.map(|outcome| match outcome {
             Outcome::Txn(response) => response.results,
             _ => None,

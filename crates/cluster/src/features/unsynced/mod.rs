@@ -75,7 +75,7 @@ impl Unsynced {
 async fn write_added_checks(server: LocalServer, ops: Vec<Op>) {
     let node = ops.iter().find_map(|op| op.check.as_ref()).map(|op| op.check.node.clone());
     let instances = ops.len();
-    let request = TxnRequest { datacenter: server.config().datacenter.clone(), ops, stamp: None };
+    let request = TxnRequest { datacenter: server.config().datacenter.clone(), ops, ..TxnRequest::default() };
 
     match server.write(Command::Txn(request), &AllowAll).await {
         Ok(_) => tracing::info!(target: "agent.server", node, instances, "applied a health report from gossip"),

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use serde_json::json;
+use state::timeline::{Cause, ServiceTimeline};
+use state::{Query, ReadSet};
 
 use super::{Rig, beat, deregister, register, settings, with_ttl};
 use crate::Settings;
@@ -105,6 +107,10 @@ fn a_ttl_check_without_a_report_is_reaped_only_after_its_ttl() {
 
     rig.idle(30);
     assert_eq!(rig.listed(), "");
+
+    let query = ServiceTimeline { service_name: "web".into(), since: None };
+    let timeline = query.run(&rig.catalog, &mut ReadSet::default()).unwrap().answer;
+    assert_eq!(timeline.entries.last().map(|entry| entry.cause), Some(Cause::Timeout));
 }
 
 #[test]

@@ -1,0 +1,272 @@
+//! The timeline of one service, and the list of services that have vanished.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use acl::{AllowAll, Authorizer, Need, Resource};
+use serde::{Deserialize, Serialize};
+use wire::time::GoTime;
+
+use super::describe::describe;
+use super::record::View;
+use super::{Entry, Event, Status};
+use crate::catalog::{fold, index, may_read};
+use crate::{Error, Folded, Found, Index, Level, Query, ReadSet, State, Topic};
+
+/// It needs `service:read`, and leaves out the nodes that the token may not read.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ServiceTimeline {
+    pub service_name: String,
+    /// Leaves out what has ended before this time.
+    pub since: Option<GoTime>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Timeline {
+    /// Oldest first.
+    pub entries: Vec<Entry>,
+    /// The instances before the first entry, and after each change. The last point has the current numbers.
+    pub points: Vec<Point>,
+    /// Whether entries may be missing. `notes` then says why.
+    pub partial: bool,
+    pub notes: Vec<String>,
+}
+
+/// The numbers of instances from one time on.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Point {
+    /// `None` for the first point.
+    pub time: Option<GoTime>,
+    pub passing: u64,
+    pub warning: u64,
+    pub critical: u64,
+    /// Their changes were folded, so their status at this time is unknown.
+    pub flapping: u64,
+}
+
+#[derive(Clone, Copy)]
+enum Phase {
+    Steady(Status),
+    Flapping,
+}
+
+impl Point {
+    fn count_of(&mut self, phase: Phase) -> &mut u64 {
+        match phase {
+            Phase::Steady(Status::Passing) => &mut self.passing,
+            Phase::Steady(Status::Warning) => &mut self.warning,
+            Phase::Steady(Status::Critical) => &mut self.critical,
+            Phase::Flapping => &mut self.flapping,
+        }
+    }
+}
+
+/// The instances of a service at one time. It starts with the current ones, and undoes entries.
+#[derive(Default)]
+struct Census {
+    instances: BTreeMap<(Folded, Folded), Phase>,
+    point: Point,
+}
+
+impl Census {
+    fn set(&mut self, node: &str, id: &str, phase: Option<Phase>) {
+        let key = (fold(node), fold(id));
+        if let Some(old) = self.instances.remove(&key) {
+            *self.point.count_of(old) -= 1;
+        }
+        if let Some(phase) = phase {
+            *self.point.count_of(phase) += 1;
+            self.instances.insert(key, phase);
+        }
+    }
+
+    /// Returns the points, oldest first.
+    fn undo(&mut self, entries: &[Entry]) -> Vec<Point> {
+        let mut steps = Vec::new();
+        for entry in entries {
+            let (index, time) = entry.start();
+            steps.push((index, time, entry, entry.previous_status.map(Phase::Steady)));
+            if entry.event == Event::Flapping {
+                steps.push((entry.index, entry.time, entry, Some(Phase::Flapping)));
+            }
+        }
+        steps.sort_by_key(|(index, ..)| *index);
+
+        let mut points = Vec::new();
+        for command in steps.chunk_by(|one, other| one.0 == other.0).rev() {
+            points.push(Point { time: Some(command[0].1), ..self.point });
+            for (_, _, entry, before) in command {
+                self.set(&entry.node, &entry.service_id, *before);
+            }
+        }
+        points.push(self.point);
+        points.reverse();
+        points
+    }
+}
+
+fn shown(entry: &Entry, may: &dyn Authorizer) -> Entry {
+    let mut entry = entry.clone();
+    if !entry.agent.is_empty() && !may.allows(Need::read(Resource::Node(&entry.agent))) {
+        entry.agent.clear();
+    }
+    Entry { description: describe(&entry), ..entry }
+}
+
+impl ServiceTimeline {
+    /// The reasons why entries may be missing. `has_older` says that an instance was there before the first entry.
+    fn notes(&self, state: &State, has_older: bool) -> Vec<String> {
+        if state.level < Level::TIMELINE {
+            return vec![format!("Nothing is recorded until the cluster has feature level {}.", Level::TIMELINE)];
+        }
+        if !state.keeps_timelines() {
+            return vec!["Nothing is recorded until the migration from Consul is finished.".to_owned()];
+        }
+
+        let coverage = state.timelines.coverage;
+        let matters = |time: &GoTime| self.since.is_none_or(|since| since <= *time);
+        let text = |time: GoTime| GoTime::from_unix(time.unix_seconds(), 0);
+        let dropped = state.timelines.dropped_until(&self.service_name);
+
+        let mut notes = Vec::new();
+        match (dropped, coverage.began) {
+            (Some(time), _) if matters(&time) => {
+                notes.push(format!("Entries up to {} may be missing: a limit has dropped the oldest.", text(time)));
+            }
+            (None, Some(time)) if has_older && matters(&time) => {
+                notes.push(format!("Recording began at {}. The service is older.", text(time)));
+            }
+            (None, None) if has_older => {
+                notes.push("Nothing has changed since recording began. The service is older.".into())
+            }
+            _ => {}
+        }
+        match coverage.restored {
+            Some(time) if time.is_zero() => {
+                notes.push("An archive was restored. Changes between its creation and the restore are missing.".into());
+            }
+            Some(time) if matters(&time) => notes.push(format!(
+                "An archive was restored before {}. Changes between its creation and the restore are missing.",
+                text(time)
+            )),
+            _ => {}
+        }
+        notes
+    }
+}
+
+impl Query for ServiceTimeline {
+    const METHOD: &'static str = "Catalog.ServiceTimeline";
+    type Answer = Timeline;
+
+    fn authorize(&self, _state: &State, may: &dyn Authorizer) -> Result<(), Error> {
+        Ok(may.require(Need::read(Resource::Service(&self.service_name)))?)
+    }
+
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Timeline>, Error> {
+        self.run_for(state, seen, &AllowAll)
+    }
+
+    fn run_for(&self, state: &State, seen: &mut ReadSet, may: &dyn Authorizer) -> Result<Found<Timeline>, Error> {
+        let name = fold(&self.service_name);
+        seen.note(Topic::Service(name.clone()));
+        seen.note(Topic::Timelines);
+
+        let mut filtered = false;
+        let mut is_readable = |node: &str| {
+            let is_readable = may.allows(Need::read(Resource::Node(node)));
+            filtered |= !is_readable;
+            is_readable
+        };
+
+        let mut census = Census::default();
+        for instance in state.catalog.instances_of(&name).filter(|instance| is_readable(&instance.node)) {
+            let status = View::current(state, instance).status();
+            census.set(&instance.node_key, &instance.id_key, Some(Phase::Steady(status)));
+        }
+
+        let recent = state.timelines.entries_of(&name).filter(|entry| self.since <= Some(entry.time));
+        let mut entries: Vec<Entry> =
+            recent.filter(|entry| is_readable(&entry.node)).map(|entry| shown(entry, may)).collect();
+        entries.sort_by_key(|entry| entry.index);
+
+        let points = census.undo(&entries);
+        let mut notes = self.notes(state, !census.instances.is_empty());
+        // Like Consul's header, this tells nothing to a client without a token.
+        if filtered && may.accessor().is_some_and(|accessor| accessor != crate::acl::ANONYMOUS_ID) {
+            notes.push("Instances on nodes that the token may not read are left out.".to_owned());
+        }
+
+        let answer = Timeline { entries, points, partial: !notes.is_empty(), notes };
+        Ok(Found { index: self.drifting_index(state), answer, filtered })
+    }
+
+    fn drifting_index(&self, state: &State) -> Index {
+        let name = fold(&self.service_name);
+        let exists = state.catalog.instances_of(&name).next().is_some();
+        index::reported_for_service(&state.indexes, &name, exists, true).max(state.timelines.coverage.index)
+    }
+
+    fn redact(&self, _answer: &mut Timeline, _may: &dyn Authorizer) -> bool {
+        false
+    }
+}
+
+/// The services that have a timeline and no instance, in the order of their names.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct VanishedServices {
+    /// Leaves out those that have vanished before this time.
+    pub since: Option<GoTime>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct VanishedService {
+    pub name: String,
+    /// The last entry that the token may read.
+    pub last: Entry,
+}
+
+impl Query for VanishedServices {
+    const METHOD: &'static str = "Catalog.VanishedServices";
+    type Answer = Vec<VanishedService>;
+
+    fn authorize(&self, _state: &State, _may: &dyn Authorizer) -> Result<(), Error> {
+        Ok(())
+    }
+
+    fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Self::Answer>, Error> {
+        self.run_for(state, seen, &AllowAll)
+    }
+
+    fn run_for(&self, state: &State, seen: &mut ReadSet, may: &dyn Authorizer) -> Result<Found<Self::Answer>, Error> {
+        seen.note(Topic::Services);
+        seen.note(Topic::Timelines);
+
+        let mut found = Found::new(self.drifting_index(state), Vec::new());
+        let heads = state.timelines.heads();
+        for head in heads.filter(|head| state.catalog.instances_of(&fold(&head.name)).next().is_none()) {
+            let recent = state.timelines.entries_of(&head.name).filter(|entry| self.since <= Some(entry.time));
+            let (readable, hidden): (Vec<&Arc<Entry>>, Vec<_>) =
+                recent.partition(|entry| may_read(&entry.node, &head.name, may));
+
+            found.filtered |= !hidden.is_empty();
+            if let Some(last) = readable.into_iter().max_by_key(|entry| entry.index) {
+                found.answer.push(VanishedService { name: head.name.clone(), last: shown(last, may) });
+            }
+        }
+        Ok(found)
+    }
+
+    fn drifting_index(&self, state: &State) -> Index {
+        state.indexes.get(index::SERVICES).max(state.timelines.coverage.index)
+    }
+
+    fn redact(&self, _answer: &mut Self::Answer, _may: &dyn Authorizer) -> bool {
+        false
+    }
+}

@@ -1,0 +1,282 @@
+//! Derives entries from the records that a command has replaced. It costs as much as the instances that it concerns.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::{Author, Cause, Check, Entry, Event, Status};
+use crate::catalog::{Instance, Node, SERF_HEALTH, fold, index, join_host_port};
+use crate::health::{HealthCheck, is_maintenance};
+use crate::watch::Journal;
+use crate::{Apply, Folded, Index, State, Topic};
+
+const OUTPUT_BYTES_MAX: usize = 512;
+const NAME_BYTES_MAX: usize = 128;
+
+/// Records what the command has done to instances.
+pub(crate) fn record(state: &mut State, apply: &mut Apply) {
+    let Some(author) = apply.timeline_author.take().filter(|_| state.keeps_timelines()) else { return };
+    let Some(time) = author.time.filter(|_| !apply.journal.instances.is_empty()) else { return };
+
+    let before = Before::of(&apply.journal, apply.index);
+    let mut entries = Vec::new();
+    for ((node, id), first) in &before.instances {
+        let stored = state.catalog.instance(node, id);
+        let current = View::current(state, stored.map_or(*first, Arc::as_ref));
+        let old = (first.service.create_index != apply.index).then(|| before.view(&current, first));
+        let new = stored.map(|_| current);
+        match (old, new) {
+            (Some(old), Some(new)) if old.instance.name_key == new.instance.name_key => {
+                entries.extend(change(&old, &new));
+            }
+            (old, new) => {
+                let is_renamed = new.is_some();
+                entries.extend(old.map(|old| removal(state, &old, &author, is_renamed)));
+                entries.extend(new.map(|new| registration(state, &new, &author)));
+            }
+        }
+    }
+
+    let mut concerns_others = false;
+    for (service, entry) in entries {
+        concerns_others |= state.timelines.add(&service, Entry { time, index: apply.index, ..entry });
+    }
+    if concerns_others {
+        state.timelines.note_change(apply.index);
+        apply.touch(Topic::Timelines);
+    }
+}
+
+/// The versions of the touched records from before the command, by node and service ID.
+struct Before<'a> {
+    index: Index,
+    /// An instance that the command has created is here too, with that index.
+    instances: BTreeMap<(&'a Folded, &'a Folded), &'a Instance>,
+    checks: BTreeMap<(Folded, Folded), Vec<&'a HealthCheck>>,
+    nodes: &'a [Arc<Node>],
+}
+
+impl<'a> Before<'a> {
+    fn of(journal: &'a Journal, index: Index) -> Self {
+        let mut before = Before { index, instances: BTreeMap::new(), checks: BTreeMap::new(), nodes: &journal.nodes };
+        for instance in &journal.instances {
+            before.instances.entry((&instance.node_key, &instance.id_key)).or_insert(instance);
+        }
+        for check in journal.checks.iter().filter(|check| check.modify_index != index) {
+            before.checks.entry((fold(&check.node), fold(&check.service_id))).or_default().push(check);
+        }
+        before
+    }
+
+    fn view(&self, current: &View<'a>, instance: &'a Instance) -> View<'a> {
+        let mut checks = current.checks.clone();
+        checks.retain(|check| check.modify_index != self.index);
+        for service in [Folded::default(), instance.id_key.clone()] {
+            checks.extend(self.checks.get(&(instance.node_key.clone(), service)).into_iter().flatten());
+        }
+
+        let replaced = self.nodes.iter().find(|node| fold(&node.node) == instance.node_key);
+        View { instance, node: replaced.map(Arc::as_ref).or(current.node), checks }
+    }
+}
+
+/// An instance with its node and the checks of both.
+pub(super) struct View<'a> {
+    instance: &'a Instance,
+    node: Option<&'a Node>,
+    checks: Vec<&'a HealthCheck>,
+}
+
+impl<'a> View<'a> {
+    pub(super) fn current(state: &'a State, instance: &'a Instance) -> Self {
+        let of_node = Folded::default();
+        let checks = [&of_node, &instance.id_key].map(|service| state.health.of_instance(&instance.node_key, service));
+        let checks = checks.into_iter().flatten().map(Arc::as_ref);
+        View { instance, node: state.catalog.node(&instance.node_key).map(Arc::as_ref), checks: checks.collect() }
+    }
+
+    pub(super) fn status(&self) -> Status {
+        self.checks.iter().map(|check| Status::of(&check.status)).max().unwrap_or_default()
+    }
+
+    /// The socket or the host, and the port.
+    fn target(&self) -> (&str, i64) {
+        let service = &self.instance.service;
+        let node = self.node.map_or("", |node| &node.address);
+        let own = [&service.socket_path, &service.address].into_iter().find(|own| !own.is_empty());
+        (own.map_or(node, String::as_str), service.port)
+    }
+
+    fn address(&self) -> String {
+        match self.target() {
+            (host, 0) => host.to_owned(),
+            (host, port) => join_host_port(host, port),
+        }
+    }
+
+    fn check(&self, id: &str) -> Option<&'a HealthCheck> {
+        self.checks.iter().copied().find(|check| check.check_id.eq_ignore_ascii_case(id))
+    }
+
+    /// A check that does not exist counts as passing.
+    fn status_of(&self, id: &str) -> Status {
+        self.check(id).map_or(Status::Passing, |check| Status::of(&check.status))
+    }
+
+    fn worst_failure(&self) -> Option<Check> {
+        let failing = self.checks.iter().filter(|check| Status::of(&check.status) != Status::Passing);
+        failing.max_by_key(|check| weight(check)).map(|check| summary(check))
+    }
+
+    fn entry(&self, event: Event, cause: Cause) -> Entry {
+        let node = self.instance.node.to_string();
+        let service_id = self.instance.service.id.clone();
+        Entry { node, service_id, event, cause, address: self.address(), count: 1, ..Entry::default() }
+    }
+}
+
+/// An entry with the name of its service.
+type Named = (String, Entry);
+
+fn registration(state: &State, new: &View<'_>, author: &Author) -> Named {
+    let entry = Entry {
+        status: Some(new.status()),
+        check: new.worst_failure(),
+        ..new.entry(Event::Registered, Cause::Registration)
+    };
+    (new.instance.service.service.clone(), with_token(entry, state, author))
+}
+
+fn removal(state: &State, old: &View<'_>, author: &Author, is_renamed: bool) -> Named {
+    let has_renamed_node = || {
+        let holder = old.node.filter(|node| !node.id.is_empty()).and_then(|node| state.catalog.node_by_id(&node.id));
+        holder.is_some_and(|holder| fold(&holder.node) != old.instance.node_key)
+    };
+    let cause = if is_renamed || has_renamed_node() { Cause::Registration } else { author.cause.unwrap_or_default() };
+
+    let entry = Entry {
+        previous_status: Some(old.status()),
+        check: old.worst_failure(),
+        agent: author.agent.clone(),
+        ..old.entry(Event::Removed, cause)
+    };
+    (old.instance.service.service.clone(), with_token(entry, state, author))
+}
+
+fn change(old: &View<'_>, new: &View<'_>) -> Option<Named> {
+    let check = changed_check(old, new);
+    let entry = if old.target() == new.target() {
+        new.entry(Event::Status, cause_of(&check.as_ref()?.check_id))
+    } else {
+        Entry { previous_address: old.address(), ..new.entry(Event::Address, Cause::Registration) }
+    };
+
+    let entry = Entry { status: Some(new.status()), previous_status: Some(old.status()), check, ..entry };
+    Some((new.instance.service.service.clone(), entry))
+}
+
+/// Of the checks with a new status, the one that explains the most.
+fn changed_check(old: &View<'_>, new: &View<'_>) -> Option<Check> {
+    let differs_in = |other: &View<'_>, check: &HealthCheck| {
+        // Most checks are the same record in both views.
+        !other.checks.iter().any(|same| std::ptr::eq(*same, check))
+            && other.status_of(&check.check_id) != Status::of(&check.status)
+    };
+
+    let changed = new.checks.iter().filter(|check| differs_in(old, check)).max_by_key(|check| weight(check));
+    changed.map(|check| summary(check)).or_else(|| {
+        let removed = old.checks.iter().filter(|check| differs_in(new, check)).max_by_key(|check| weight(check))?;
+        Some(Check { status: None, output: String::new(), ..summary(removed) })
+    })
+}
+
+fn weight(check: &HealthCheck) -> (Status, bool, bool) {
+    (Status::of(&check.status), check.check_id == SERF_HEALTH, is_maintenance(&check.check_id))
+}
+
+fn cause_of(check_id: &str) -> Cause {
+    match check_id {
+        SERF_HEALTH => Cause::Node,
+        id if is_maintenance(id) => Cause::Maintenance,
+        _ => Cause::Check,
+    }
+}
+
+fn summary(check: &HealthCheck) -> Check {
+    let text = if is_maintenance(&check.check_id) { &check.notes } else { &check.output };
+    Check {
+        check_id: shortened(&check.check_id, NAME_BYTES_MAX),
+        name: shortened(&check.name, NAME_BYTES_MAX),
+        status: Some(Status::of(&check.status)),
+        output: check_output_for_records(text),
+    }
+}
+
+fn with_token(entry: Entry, state: &State, author: &Author) -> Entry {
+    let name = state.acl_token(&author.accessor).and_then(|token| {
+        let name = [&token.name, &token.subject, &token.description].into_iter().find(|name| !name.is_empty())?;
+        Some(shortened(name, NAME_BYTES_MAX))
+    });
+    Entry { accessor_id: author.accessor.clone(), token_name: name.unwrap_or_default(), ..entry }
+}
+
+pub(super) fn shortened(text: &str, bytes_max: usize) -> String {
+    if text.len() <= bytes_max {
+        text.to_owned()
+    } else {
+        format!("{}…", &text[..text.floor_char_boundary(bytes_max)])
+    }
+}
+
+/// The start of a check's output, without the credentials and the queries of its URLs. A timeline or a log keeps it
+/// after the check is gone.
+#[must_use]
+pub fn check_output_for_records(output: &str) -> String {
+    let mut shown = String::new();
+    let mut rest = output.trim();
+    while shown.len() <= OUTPUT_BYTES_MAX
+        && let Some((before, after)) = rest.split_once("://")
+    {
+        let end = after.find(|c: char| c.is_whitespace() || c == '"').unwrap_or(after.len());
+        let url = after[..end].trim_end_matches(':');
+        let (place, query) = url.split_once('?').map_or((url, ""), |(place, _)| (place, "?<hidden>"));
+        let authority = place.split('/').next().unwrap_or_default();
+        let (user, place) = authority.rfind('@').map_or(("", place), |at| ("<hidden>", &place[at..]));
+
+        shown.extend([before, "://", user, place, query]);
+        rest = &after[url.len()..];
+    }
+    shown.push_str(&rest[..rest.floor_char_boundary(OUTPUT_BYTES_MAX + 4)]);
+    shortened(&shown, OUTPUT_BYTES_MAX)
+}
+
+/// The instances of one service, by [`Status`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ServiceCount {
+    /// In lower case.
+    pub service: Folded,
+    pub by_status: [(Status, usize); 3],
+}
+
+impl State {
+    /// It rises whenever [`service_counts`] may have changed.
+    #[must_use]
+    pub fn health_index(&self) -> Index {
+        self.indexes.max(&[index::SERVICES, index::CHECKS]).max(self.restored)
+    }
+}
+
+/// Counts the instances of all services, in the order of their names.
+#[must_use]
+pub fn service_counts(state: &State) -> Vec<ServiceCount> {
+    let mut counts: Vec<ServiceCount> = Vec::new();
+    for (name, instance) in state.catalog.instances_by_name() {
+        if counts.last().is_none_or(|last| last.service != *name) {
+            let by_status = [Status::Passing, Status::Warning, Status::Critical].map(|status| (status, 0));
+            counts.push(ServiceCount { service: name.clone(), by_status });
+        }
+        if let Some(last) = counts.last_mut() {
+            last.by_status[View::current(state, instance).status() as usize].1 += 1;
+        }
+    }
+    counts
+}

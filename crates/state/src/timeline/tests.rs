@@ -1,0 +1,279 @@
+//! Causes, folding, limits, restores and permissions of timelines.
+
+use acl::{AllowAll, Authorizer, Need, Resource};
+use serde_json::{Value, json};
+use wire::time::GoTime;
+
+use super::table::{BYTES_MAX, PER_INSTANCE_MAX, PER_SERVICE_MAX};
+use super::{Author, Cause, Event, ServiceTimeline, Timeline, VanishedServices, check_output_for_records};
+use crate::catalog::DeregisterRequest;
+use crate::snapshot::{Record, Restore};
+use crate::{Command, Index, Level, Limits, ReadSet, State, execute};
+
+#[derive(Default)]
+struct World {
+    state: State,
+    now: i64,
+}
+
+fn decode<T: serde::de::DeserializeOwned>(value: Value) -> T {
+    serde_json::from_value(value).unwrap()
+}
+
+impl World {
+    fn run(&mut self, mut command: Command) {
+        self.now += 1;
+        command.set_author(&self.state, || GoTime::from_unix(self.now, 0), Some("accessor"));
+        assert!(command.level() <= self.state.level());
+        self.state.commit(command).unwrap();
+    }
+
+    fn register(&mut self, node: &str, service: &str, id: &str) {
+        let service = json!({"Service": service, "ID": id, "Port": 80});
+        self.run(Command::Register(decode(json!({"Node": node, "Address": "10.0.0.1", "Service": service}))));
+    }
+
+    fn check(&mut self, id: &str, service: &str, status: &str, output: &str) {
+        let check = json!({"CheckID": id, "ServiceID": service, "Status": status, "Output": output, "Notes": output});
+        self.run(Command::Register(decode(json!({"Node": "n", "SkipNodeUpdate": true, "Check": check}))));
+    }
+
+    fn remove(&mut self, request: Value, cause: Cause) {
+        let author = Some(Author::of_removal(cause, "other"));
+        self.run(Command::Deregister(DeregisterRequest { author, ..decode(request) }));
+    }
+
+    fn flap(&mut self, failures: usize, pause: i64) {
+        for failure in 0..failures {
+            self.check("http", "web-1", "critical", &format!("failure {failure}"));
+            self.now += pause;
+            self.check("http", "web-1", "passing", "ok");
+        }
+    }
+
+    fn timeline(&self, service: &str) -> Timeline {
+        self.state.answer(&ServiceTimeline { service_name: service.into(), since: None })
+    }
+
+    fn told(&self, service: &str) -> Vec<String> {
+        self.timeline(service).entries.into_iter().map(|entry| entry.description).collect()
+    }
+
+    fn reloaded(&self) -> State {
+        let mut restore = Restore::new(Limits::default(), self.state.applied());
+        self.state.records().chain(self.state.own_records()).for_each(|record| restore.add(record));
+        restore.finish()
+    }
+}
+
+fn with_web() -> World {
+    let mut world = World::default();
+    world.register("n", "web", "web-1");
+    world
+}
+
+#[test]
+fn each_change_has_its_cause() {
+    let mut world = with_web();
+    world.check("serfHealth", "", "passing", "alive");
+    world.check("http", "web-1", "critical", "503");
+    world.check("http", "web-1", "critical", "only the output differs");
+    world.check("serfHealth", "", "critical", "gone");
+    world.check("serfHealth", "", "passing", "alive");
+    world.remove(json!({"Node": "n", "CheckID": "http"}), Cause::Deregistration);
+    world.check("_node_maintenance", "", "critical", "new disk");
+    world.remove(json!({"Node": "n", "CheckID": "_node_maintenance"}), Cause::Deregistration);
+    world.run(Command::Register(decode(json!({"Node": "n", "Address": "10.0.0.2"}))));
+    world.remove(json!({"Node": "n", "ServiceID": "WEB-1"}), Cause::Deregistration);
+
+    assert_eq!(
+        world.told("Web"),
+        [
+            "registered at 10.0.0.1:80 with token accessor",
+            "check \"http\" became critical",
+            "its node failed",
+            "its node is back",
+            "check \"http\" was removed",
+            "its node entered maintenance mode",
+            "its node left maintenance mode",
+            "moved from 10.0.0.1:80 to 10.0.0.2:80",
+            "deregistered through agent other with token accessor",
+        ]
+    );
+    let timeline = world.timeline("web");
+    assert_eq!([1, 5].map(|at| timeline.entries[at].check.clone().unwrap().output), ["503", "new disk"]);
+    assert_eq!(Vec::from_iter(timeline.points.iter().map(|point| point.passing)), [0, 1, 0, 0, 0, 1, 0, 1, 1, 0]);
+    assert!(!timeline.partial);
+}
+
+#[test]
+fn a_vanished_service_is_listed_with_the_cause() {
+    let mut world = with_web();
+    world.register("n", "api", "web-1");
+    world.register("m", "db", "db-1");
+    world.check("serfHealth", "", "critical", "gone");
+    world.remove(json!({"Node": "n"}), Cause::NodeLeft);
+
+    let listed = |since| {
+        let services = world.state.answer(&VanishedServices { since: Some(GoTime::from_unix(since, 0)) });
+        Vec::from_iter(services.into_iter().map(|service| format!("{}: {}", service.name, service.last.description)))
+    };
+    let renamed = "web: a registration renamed the service or its node with token accessor";
+    assert_eq!(listed(0), ["api: its failed node was removed", renamed]);
+    assert_eq!(listed(3), ["api: its failed node was removed"]);
+}
+
+#[test]
+fn an_expulsion_and_a_session_have_entries() {
+    let mut world = with_web();
+    let check = json!({"CheckID": "lock", "ServiceID": "web-1", "Type": "session", "Definition": {"SessionName": "s"}});
+    world.run(Command::Register(decode(json!({"Node": "n", "SkipNodeUpdate": true, "Check": check}))));
+    let session = json!({"ID": "one", "Name": "s", "Node": "n", "NodeChecks": []});
+    world.run(Command::Session(decode(json!({"Op": "create", "Session": session}))));
+    let expel = json!({"Expel": {"Members": [{"Key": "k", "Name": "n"}], "Now": 99}});
+    world.state.apply(Index(9), Command::Member(decode(expel)));
+
+    assert_eq!(world.told("web")[2..], ["check \"lock\" became passing", "its host was expelled"]);
+    assert_eq!(world.timeline("web").entries[3].time.unix_seconds(), 99);
+}
+
+#[test]
+fn flapping_is_folded_and_pushes_out_nothing() {
+    let mut world = with_web();
+    world.flap(2, 0);
+    assert_eq!(world.timeline("web").entries.len(), 5, "two failures are not folded");
+
+    world.flap(2000, 0);
+    world.check("serfHealth", "", "critical", "gone");
+    let Timeline { entries, points, partial, .. } = world.timeline("web");
+    let events = Vec::from_iter(entries.iter().map(|entry| (entry.event, entry.count)));
+    assert_eq!(events, [(Event::Registered, 1), (Event::Flapping, 4004), (Event::Status, 1)]);
+    assert_eq!(entries[1].check.as_ref().unwrap().output, "failure 1999");
+    assert_eq!(entries[1].first_time, Some(GoTime::from_unix(2, 0)));
+    assert_eq!(Vec::from_iter(points.iter().map(|point| point.flapping)), [0, 0, 1, 0, 0]);
+    assert!(!partial);
+}
+
+#[test]
+fn slow_flapping_pushes_out_nothing_either() {
+    let mut world = with_web();
+    world.flap(100, 3600);
+
+    let entries = world.timeline("web").entries;
+    assert_eq!((entries.len(), entries[0].event), (PER_INSTANCE_MAX, Event::Registered));
+    assert_eq!(entries.iter().map(|entry| entry.count).sum::<u64>(), 201);
+}
+
+#[test]
+fn the_limits_of_an_instance_and_a_service_say_what_they_drop() {
+    let mut world = with_web();
+    for _ in 0..PER_INSTANCE_MAX {
+        world.register("n", "job", "job");
+        world.remove(json!({"Node": "n", "ServiceID": "job"}), Cause::Timeout);
+    }
+    for number in 0..=PER_SERVICE_MAX {
+        world.register("n", "many", &number.to_string());
+    }
+
+    for (service, kept) in [("job", PER_INSTANCE_MAX), ("many", 901)] {
+        let timeline = world.timeline(service);
+        assert_eq!(timeline.entries.len(), kept);
+        assert!(timeline.partial && timeline.notes[0].contains("a limit"), "{:?}", timeline.notes);
+
+        let since = Some(timeline.entries[0].time);
+        assert!(!world.state.answer(&ServiceTimeline { service_name: service.into(), since }).partial);
+    }
+    assert!(!world.timeline("web").partial);
+}
+
+#[test]
+fn a_server_that_has_loaded_a_snapshot_drops_the_same_entries_at_the_total_limit() {
+    let long = "x".repeat(BYTES_MAX / 100);
+    let mut world = with_web();
+    world.flap(3, 0);
+    (0..90).for_each(|number| world.register("n", &format!("s{number}"), &long));
+
+    let mut other = World { state: world.reloaded(), now: world.now };
+    for world in [&mut world, &mut other] {
+        (90..105).for_each(|number| world.register("n", &format!("s{number}"), &long));
+    }
+    assert!(world.state.timelines.records().eq(other.state.timelines.records()));
+
+    let web = world.timeline("web");
+    assert!(web.entries.is_empty() && web.partial);
+    assert_eq!(world.timeline("s50").entries.len(), 1);
+}
+
+#[test]
+fn lower_levels_record_nothing_and_say_so() {
+    let mut world = World { state: State::new(Limits::default()), now: 0 };
+    world.state.raise_level(Level::RECEIPTS);
+    world.register("n", "web", "web-1");
+    world.register("n", "db", "db-1");
+    world.remove(json!({"Node": "n", "ServiceID": "db-1"}), Cause::Timeout);
+    assert_eq!(world.state.timelines.records().count(), 0);
+    assert!(world.timeline("web").notes[0].contains("feature level 13"));
+
+    world.state.raise_level(Level::TIMELINE);
+    world.flap(1, 0);
+    assert_eq!(world.timeline("web").notes, ["Recording began at 1970-01-01T00:00:04Z. The service is older."]);
+}
+
+#[test]
+fn a_restore_is_a_gap_and_lower_levels_drop_the_timelines() {
+    let mut world = with_web();
+    let mut older = world.reloaded();
+    older.restored_at(Index(9), Level::RECEIPTS);
+    assert!(!older.records().any(|record| matches!(record, Record::Timeline(_))));
+
+    world.state.restored_at(Index(9), Level::TIMELINE);
+    assert!(world.timeline("web").notes[0].starts_with("An archive was restored."));
+    world.flap(1, 0);
+    assert!(world.timeline("web").notes[0].starts_with("An archive was restored before 1970-01-01T00:00:02Z."));
+}
+
+/// May read the service `web` and the node `n`.
+struct Narrow;
+
+impl Authorizer for Narrow {
+    fn allows(&self, need: Need<'_>) -> bool {
+        matches!(need.resource, Resource::Service("web") | Resource::Node("n"))
+    }
+
+    fn accessor(&self) -> Option<&str> {
+        Some("narrow")
+    }
+}
+
+#[test]
+fn a_token_learns_nothing_about_other_nodes_and_services() {
+    let mut world = with_web();
+    world.register("hidden", "web", "web-2");
+    world.register("n", "db", "db-1");
+    world.remove(json!({"Node": "n"}), Cause::Deregistration);
+
+    let ask = |service: &str, may: &dyn Authorizer| {
+        let query = ServiceTimeline { service_name: service.into(), since: None };
+        execute(&query, &world.state, &mut ReadSet::default(), may)
+    };
+    let found = ask("web", &Narrow).unwrap();
+    assert!(found.filtered && found.answer.partial);
+    assert_eq!(found.answer.points.last().unwrap().passing, 0);
+    for name in ["hidden", "other"] {
+        assert!(!format!("{found:?}").contains(name));
+        assert!(format!("{:?}", ask("web", &AllowAll)).contains(name));
+    }
+
+    assert!(ask("db", &Narrow).is_err());
+    let vanished = execute(&VanishedServices::default(), &world.state, &mut ReadSet::default(), &Narrow).unwrap();
+    assert!(vanished.answer.is_empty() && vanished.filtered);
+}
+
+#[test]
+fn outputs_are_short_and_have_no_credentials() {
+    assert_eq!(
+        check_output_for_records("HTTP GET http://me:p@ss@db:80/up?key=k: 503. Get \"https://db/a@b\": refused\n"),
+        "HTTP GET http://<hidden>@db:80/up?<hidden>: 503. Get \"https://db/a@b\": refused"
+    );
+    assert_eq!(check_output_for_records(&"é".repeat(300)), "é".repeat(256) + "…");
+}
