@@ -1,6 +1,18 @@
 groups:
   - name: curule
     rules:
+      # The other rules see nothing of such an agent. If this Prometheus has other jobs too, name Curule's: up{job=~"dc1|dc2"}.
+      - alert: AgentDown
+        expr: up == 0
+        for: 1m
+        annotations:
+          summary: The agent at {{ $labels.instance }} is down, or cannot be scraped.
+      # DNS also returns instances with a warning.
+      - alert: NoHealthyInstance
+        expr: sum by (job, service) (consul_curule_catalog_instances{status!="critical"}) == 0
+        for: 1m
+        annotations:
+          summary: All instances of {{ $labels.service }} are critical. See catalog history.
       - alert: ClusterUnhealthy
         expr: min by (job) (consul_autopilot_healthy) == 0
         for: 1m

@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use agent::Agent;
-use agent::features::telemetry::{CertificateMeter, ExpiryThresholds, record_version};
+use agent::features::telemetry::{CertificateMeter, ExpiryThresholds, ServiceGauges, record_version};
 use agent::trust::certificate_files::{self, Section};
 use config::runtime::Runtime;
 use net::blocking::{CREDENTIALS, Lane};
@@ -73,8 +73,10 @@ async fn report_health(agent: Agent) {
 }
 
 async fn report_usage(agent: Agent) {
+    let mut services = ServiceGauges::default();
     for pause in pauses(USAGE_INTERVAL) {
         agent.report_usage().await;
+        services = agent.report_services(services).await;
         // The allocator returns freed pages when large blocks come and go, which never happens in an idle agent.
         drop(std::hint::black_box(Vec::<u8>::with_capacity(LARGE)));
         tokio::time::sleep(pause).await;

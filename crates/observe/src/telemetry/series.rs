@@ -237,8 +237,14 @@ impl GaugeFn for Gauge {
         self.change(|before| before - value);
     }
 
+    /// NaN ends the series, until it is set again.
     fn set(&self, value: f64) {
-        self.change(|_| value);
+        if value.is_nan() {
+            self.set.store(false, Ordering::Release);
+            self.touched.store(0, Ordering::Relaxed);
+        } else {
+            self.change(|_| value);
+        }
     }
 }
 

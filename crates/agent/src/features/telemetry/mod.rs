@@ -5,7 +5,9 @@
 mod certificates;
 mod expiry;
 mod report;
+mod services;
 
 pub use certificates::CertificateMeter;
 pub use expiry::ExpiryThresholds;
 pub use report::record_version;
+pub use services::ServiceGauges;

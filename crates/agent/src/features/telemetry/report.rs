@@ -4,6 +4,7 @@ use gossip::serf::member::{Member, MemberStatus};
 use metrics::gauge;
 use state::State;
 
+use super::services::ServiceGauges;
 use crate::Agent;
 
 /// Sets `consul.version`.
@@ -22,6 +23,17 @@ impl Agent {
             features.server.report(&alive).await;
             features.backups.report_backups();
         }
+    }
+
+    /// Sets the gauges of services on the leader, and ends them on other servers. Pass the result to the next call.
+    pub async fn report_services(&self, mut gauges: ServiceGauges) -> ServiceGauges {
+        let state = self.cluster().server().filter(|server| server.is_leader()).map(|server| server.state());
+        let recording = tokio::task::spawn_blocking(move || {
+            gauges.record(state.as_deref());
+            gauges
+        });
+        // It fails only when the runtime shuts down.
+        recording.await.unwrap_or_default()
     }
 
     /// Sets `consul.members.*` and `consul.state.*`, if this agent is a server.

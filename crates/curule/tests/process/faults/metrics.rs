@@ -173,6 +173,19 @@ fn every_panel_has_data_and_failures_raise_alerts() {
             && !prometheus.has_data("ALERTS")
     });
 
+    let check = json!({"CheckID": "up", "ServiceID": "web", "Status": "critical"});
+    let body = json!({"Node": "far", "Address": "192.0.2.1", "Service": {"Service": "web"}, "Check": check});
+    servers[0].1.put_json("/v1/catalog/register", &body).status(200);
+    let no_instance = r#"ALERTS{alertname="NoHealthyInstance",service="web"}"#;
+    wait_until("a service is down", || prometheus.has_data(no_instance));
+    assert!(
+        prometheus.has_data(r#"count(consul_curule_catalog_instances{service="web"}) == 3"#),
+        "only the leader has it"
+    );
+
+    servers[0].1.put_json("/v1/catalog/deregister", &json!({"Node": "far"})).status(200);
+    wait_until("the alert ends with the service", || !prometheus.has_data(no_instance));
+
     // A file in place of the directory makes the backups fail.
     wait_until("backups are overdue", || {
         let _ = fs::remove_dir_all(&store);
@@ -183,7 +196,7 @@ fn every_panel_has_data_and_failures_raise_alerts() {
     // Only a follower is left, and it must raise the alarm.
     servers.remove(leading(&servers));
     servers.pop();
-    for alert in ["ClusterUnhealthy", "NoLeader"] {
+    for alert in ["AgentDown", "ClusterUnhealthy", "NoLeader"] {
         wait_until(alert, || prometheus.has_data(&format!("ALERTS{{alertname={alert:?}}}")));
     }
     becomes_positive(
