@@ -27,8 +27,19 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
     invocation.at_most(0)?;
     let request = Request::get("/v1/agent/audit").with_some("search", invocation.parsed.text("search"));
     let request = request.with("limit", invocation.parsed.uint("limit").to_string());
-    let events: Vec<Value> = invocation.ask_json(request, "Error reading the audit log")?;
+
+    const ERROR_PREFIX: &str = "Error reading the audit log";
+    let answer = invocation.ask(request, ERROR_PREFIX)?;
+    let events: Vec<Value> = answer.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
     invocation.io.say(table(["Time", "Accessor", "From", "Status", "Request"], events.iter().map(row)));
+
+    if let Some(time) = answer.headers.get("x-curule-searched-back-to") {
+        let time = seconds(time.to_str().ok().and_then(|time| GoTime::parse(time).ok()));
+        let is_full = events.len() as u64 >= invocation.parsed.uint("limit");
+        let advice =
+            if is_full { "Raise -limit for older requests" } else { "Search the log's files for older requests" };
+        invocation.io.complain(format_args!("This result is partial: searched back to {time}. {advice}."));
+    }
     Ok(0)
 }
 

@@ -179,6 +179,13 @@ fn rotated_times(directory: &Path, name: &str) -> io::Result<Vec<u128>> {
     Ok(times)
 }
 
+/// The rotated files that belong to this one, oldest first.
+pub fn rotated_paths(path: &Path) -> io::Result<Vec<PathBuf>> {
+    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    Ok(rotated_times(directory, &name)?.into_iter().map(|time| directory.join(rotated_name(&name, time))).collect())
+}
+
 /// Removes the oldest rotated files beyond those to keep. It goes on after a failure, and returns the first one.
 fn prune(directory: &Path, name: &str, keep: i64) -> io::Result<()> {
     if keep == 0 {

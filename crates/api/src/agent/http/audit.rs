@@ -3,11 +3,14 @@
 use std::sync::LazyLock;
 
 use acl::{Need, Resource};
+use http::HeaderName;
 use net::blocking::Lane;
 
 use crate::Api;
 use crate::http::{Caller, Facts, Failure, Guard, Reply, Request, Route};
 
+/// Only a partial result has it.
+const SEARCHED_BACK_TO: HeaderName = HeaderName::from_static("x-curule-searched-back-to");
 const EVENTS_DEFAULT: usize = 100;
 const EVENTS_MAX: usize = 10_000;
 
@@ -32,7 +35,12 @@ async fn recent(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, 
     static LANE: LazyLock<Lane> = LazyLock::new(|| Lane::new(2));
     #[expect(clippy::disallowed_methods, reason = "runs in a lane")]
     let events = LANE.run(move || ::agent::node::audit::recent(&path, &search, limit)).await;
-    Ok(Reply::json(
-        &events.map_err(|error| Failure::internal(format!("failed to read the audit log: {}", go::reason(&error))))?,
-    ))
+    let found =
+        events.map_err(|error| Failure::internal(format!("failed to read the audit log: {}", go::reason(&error))))?;
+
+    let reply = Reply::json(&found.events);
+    Ok(match found.stopped_at {
+        Some(time) => reply.with_header(SEARCHED_BACK_TO, &time),
+        None => reply,
+    })
 }
