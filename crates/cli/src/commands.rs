@@ -56,6 +56,11 @@ pub fn find(added: Table, path: &str) -> Option<&'static Command> {
     all(added).find(|command| command.path == path)
 }
 
+/// Whether flags may also follow the command's one argument. Consul's commands take them as further arguments.
+pub(crate) fn takes_late_flags(path: &str) -> bool {
+    matches!(path, "catalog explain" | "catalog history")
+}
+
 /// The second copy of a flag error, which some commands print below the list of flags.
 ///
 /// Compat: an accident of Consul that scripts comparing stderr would notice.

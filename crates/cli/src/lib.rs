@@ -11,6 +11,7 @@ mod catalog;
 pub mod child;
 pub mod client;
 pub mod commands;
+pub mod completion;
 mod config_entry;
 pub mod connect;
 mod coordinate;
@@ -28,6 +29,7 @@ mod member;
 mod operator;
 mod peering;
 pub mod snapshot;
+pub mod suggestion;
 pub mod text;
 mod tls;
 mod troubleshoot;
@@ -45,7 +47,8 @@ use std::future::Future;
 use std::io::{Read, Write};
 use std::time::UNIX_EPOCH;
 
-use go::flags::{self, Flag, Parsed};
+use go::flags::{self, Fault, Flag, Kind, Parsed};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use wire::duration::GoDuration;
 use wire::time::GoTime;
@@ -54,6 +57,9 @@ use self::client::{Answer, CLIENT, Client, Failure, Request, SERVER, Settings};
 
 /// The environment variables a command may read.
 pub type Environment = BTreeMap<String, String>;
+
+/// See [`Invocation::wants_json`].
+const FORMAT: &[Flag] = &[Flag::new("format", Kind::Text, "Output format {pretty|json}").or("pretty")];
 
 /// Where a command reads and writes.
 pub struct Io {
@@ -259,6 +265,21 @@ impl Invocation<'_> {
         GoDuration::parse(self.parsed.text(flag)).unwrap_or_default()
     }
 
+    /// Whether `-format` asks for JSON.
+    fn wants_json(&self) -> Result<bool, CommandError> {
+        match self.parsed.text("format") {
+            "pretty" => Ok(false),
+            "json" => Ok(true),
+            other => Err(format!("Unknown format: {other}").into()),
+        }
+    }
+
+    fn say_json(&mut self, value: &impl Serialize) -> Result<(), CommandError> {
+        let compact = wire::json::to_string(value).map_err(|error| format!("Error encoding the output: {error}"))?;
+        self.io.say(text::indented(&compact, "    "));
+        Ok(())
+    }
+
     /// Refuses more than `expected` arguments.
     pub fn at_most(&self, expected: usize) -> Result<(), CommandError> {
         match self.parsed.arguments.len() {
@@ -457,6 +478,9 @@ pub fn run(program: &Program, given: &[OsString], io: &mut Io) -> i32 {
     }
     let Some(command) = commands::find(program.added, &asked.subcommand) else {
         io.complain(usage(program));
+        if !asked.subcommand.is_empty() {
+            io.complain(unknown_command(program, "", &asked.subcommand));
+        }
         return 127;
     };
     if asked.help {
@@ -485,14 +509,20 @@ fn run_command(
 ) -> i32 {
     let Some(run) = command.run else {
         io.complain(help_with_subcommands(program, command));
+        if let Some(word) = arguments.first().filter(|word| !word.starts_with('-')) {
+            io.complain(format_args!("\n{}", unknown_command(program, command.path, word)));
+        }
         return 1;
     };
-    let mut parsed = match flags::parse(command.flags(), arguments) {
+    let mut parsed = match parse(command, arguments) {
         Ok(parsed) => parsed,
-        Err(error) => {
-            let error = error.to_string();
+        Err(fault) => {
+            let error = fault.to_string();
             io.complain(&error);
-            let _ = io.err.write_all(flags::defaults(command.flags()).as_bytes());
+            match suggestion::for_flag(&fault, command.flags()) {
+                Some(question) => io.complain(question),
+                None => drop(io.err.write_all(flags::defaults(command.flags()).as_bytes())),
+            }
             if let Some(echo) = commands::flag_error_echo(command.path, &error) {
                 io.complain(echo);
             }
@@ -514,6 +544,28 @@ fn run_command(
             complaint.code
         }
     }
+}
+
+fn parse(command: &Command, arguments: &[String]) -> Result<Parsed, Fault> {
+    let parsed = flags::parse(command.flags(), arguments)?;
+    if parsed.arguments.len() < 2 || !commands::takes_late_flags(command.path) {
+        return Ok(parsed);
+    }
+
+    let mut reordered = arguments.to_vec();
+    reordered[arguments.len() - parsed.arguments.len()..].rotate_left(1);
+    flags::parse(command.flags(), &reordered)
+}
+
+/// Names a word that is no command of this group, and the one that it may mean.
+fn unknown_command(program: &Program, group: &str, word: &str) -> String {
+    let paths = commands::all(program.added).map(|command| command.path);
+    let paths = paths.chain(program.elsewhere.iter().map(|(name, _)| *name));
+    let parts = paths.map(|path| path.rsplit_once(' ').unwrap_or(("", path)));
+
+    let meant = suggestion::closest(word, parts.filter(|(parent, _)| *parent == group).map(|(_, name)| name));
+    let question = meant.map(|meant| format!(" Did you mean {meant:?}?")).unwrap_or_default();
+    format!("Unknown command {}.{question}", go::quote(word))
 }
 
 /// The list of commands.
@@ -554,7 +606,7 @@ fn help(program: &Program, command: &Command) -> String {
     let is_http = |flag: &&Flag| CLIENT.iter().chain(SERVER).any(|other| other.name == flag.name);
     let mut http: Vec<&Flag> = command.flags().filter(|flag| !flag.is_hidden).filter(is_http).collect();
     let mut own: Vec<&Flag> = command.flags().filter(|flag| !flag.is_hidden && !is_http(flag)).collect();
-    for (title, flags) in [("HTTP API Options", &mut http), ("Command Options", &mut own)] {
+    for (title, flags) in [("Command Options", &mut own), ("HTTP API Options", &mut http)] {
         if flags.is_empty() {
             continue;
         }

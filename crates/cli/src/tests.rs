@@ -24,11 +24,30 @@ fn an_unknown_command_prints_the_usage_and_exits_127() {
         );
         assert!(outcome.err.contains("\n    agent           Runs an agent\n"), "{}", outcome.err);
         assert!(
-            outcome.err.ends_with("    watch           Prints data, or runs a program whenever it changes\n\n"),
+            outcome.err.contains("    watch           Prints data, or runs a program whenever it changes\n\n"),
             "{}",
             outcome.err
         );
     }
+}
+
+#[test]
+fn a_mistyped_word_is_named_with_a_suggestion() {
+    for (line, last) in [
+        (&["memebers"][..], "Unknown command \"memebers\". Did you mean \"members\"?"),
+        (&["agnet"], "Unknown command \"agnet\". Did you mean \"agent\"?"),
+        (&["zork"], "Unknown command \"zork\"."),
+        (&["kv", "gte"], "Unknown command \"gte\". Did you mean \"get\"?"),
+        (&["kv", "get", "-recurs"], "Did you mean -recurse?"),
+    ] {
+        assert_eq!(offline(line).err.lines().last(), Some(last));
+    }
+}
+
+#[test]
+fn a_commands_own_options_come_first() {
+    let help = offline(&["kv", "get", "-h"]).out;
+    assert!(help.find("Command Options").unwrap() < help.find("HTTP API Options").unwrap());
 }
 
 #[test]

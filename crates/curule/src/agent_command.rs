@@ -47,8 +47,11 @@ pub(crate) fn run(name: &str, arguments: &[String]) -> u8 {
             return 0;
         }
         Err(FlagError::Fault(error)) => {
-            eprint!("{error}\n{}", go::flags::defaults(config::flags::all().iter()));
             eprintln!("==> error parsing flags: {error}");
+            if let Some(question) = cli::suggestion::for_flag(&error, config::flags::all().iter()) {
+                eprintln!("{question}");
+            }
+            eprintln!("Run `{name} agent -h` for all flags.");
             return 1;
         }
         Err(error) => {

@@ -1,10 +1,13 @@
 //! Shell completion. As with Consul, `complete -C curule curule` makes the shell run the binary itself, with the
 //! unfinished command line in `COMP_LINE` and the cursor's position in `COMP_POINT`.
 
+pub(crate) mod install;
+
 use std::collections::BTreeSet;
 use std::env;
 
 use cli::commands;
+use cli::completion::Names;
 
 use crate::commands::ADDED;
 
@@ -15,12 +18,23 @@ pub(crate) fn requested_line() -> Option<String> {
     Some(line.chars().take(cursor).collect())
 }
 
-/// The commands or flags that complete the last word of `line`.
-pub(crate) fn candidates(line: &str) -> BTreeSet<String> {
+/// The commands, flags, services or keys that complete the last word of `line`. `look_up` asks the agent.
+pub(crate) fn candidates(line: &str, look_up: impl Fn(&Names) -> Vec<String>) -> BTreeSet<String> {
     let Some((finished, word)) = line.rsplit_once(char::is_whitespace) else { return BTreeSet::new() };
-    let path: Vec<&str> = finished.split_whitespace().skip(1).take_while(|word| !word.starts_with('-')).collect();
-    let path = path.join(" ");
-    let all = if word.starts_with('-') { flags(&path) } else { subcommands(&path) };
+    let words: Vec<String> = finished.split_whitespace().skip(1).map(str::to_owned).collect();
+    let plain = words.iter().take_while(|word| !word.starts_with('-')).count();
+
+    let is_command = |length: &usize| commands::find(ADDED, &words[..*length].join(" ")).is_some();
+    let length = (1..=plain).rev().find(is_command).unwrap_or(plain);
+    let path = words[..length].join(" ");
+
+    let all = if word.starts_with('-') {
+        flags(&path)
+    } else if let Some(names) = Names::of(&path, &words[length..], word) {
+        look_up(&names)
+    } else {
+        subcommands(&words[..plain].join(" "))
+    };
     all.into_iter().filter(|candidate| candidate.starts_with(word)).collect()
 }
 
@@ -43,18 +57,23 @@ mod tests {
     use super::candidates;
 
     #[test]
-    fn commands_and_flags_are_completed() {
+    fn commands_flags_and_names_are_completed() {
         for (line, expected) in [
             ("consul key", "keygen keyring"),
             ("consul a", "acl agent"),
             ("consul  kv ", "delete diff export get history import purge put retention rollback"),
             ("consul kv get -token x -rec", "-recurse"),
             ("consul agent -bootstrap", "-bootstrap -bootstrap-expect"),
-            ("consul kv get ", ""),
+            ("consul kv get -recurse w", "web"),
+            ("consul kv get -token ", ""),
+            ("consul kv put key ", ""),
+            ("consul catalog history ", "db web"),
+            ("consul catalog history web -si", "-since"),
             ("consul unknown -", ""),
             ("consul", ""),
         ] {
-            assert_eq!(Vec::from_iter(candidates(line)).join(" "), expected, "{line}");
+            let found = candidates(line, |_| vec!["db".to_owned(), "web".to_owned()]);
+            assert_eq!(Vec::from_iter(found).join(" "), expected, "{line}");
         }
     }
 }

@@ -72,10 +72,14 @@ fn run_agent() -> u8 {
 fn run() -> u8 {
     if let Some(line) = completion::requested_line() {
         let mut io = Io::of_process();
-        completion::candidates(&line).iter().for_each(|candidate| io.say(candidate));
+        let candidates = completion::candidates(&line, |names| names.look_up(&io.environment));
+        candidates.iter().for_each(|candidate| io.say(candidate));
         return 0;
     }
     let (name, arguments) = invocation();
+    if let Some(code) = completion::install::run(&name, &arguments, &mut Io::of_process()) {
+        return code;
+    }
     match arguments.first().map(String::as_str) {
         Some("agent") => {
             return match programs::supervise_as_init() {

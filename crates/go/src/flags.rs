@@ -162,16 +162,19 @@ impl Parsed {
 pub enum Fault {
     /// `-h` or `-help` was given, and the command has no such flag.
     Help,
+    /// A flag with this name does not exist.
+    Unknown(String),
     /// An error with Go's message. Go prints [`defaults`] after it.
     Refused(String),
 }
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Fault::Help => "flag: help requested",
-            Fault::Refused(text) => text,
-        })
+        match self {
+            Fault::Help => f.write_str("flag: help requested"),
+            Fault::Unknown(name) => write!(f, "flag provided but not defined: -{name}"),
+            Fault::Refused(text) => f.write_str(text),
+        }
     }
 }
 
@@ -200,11 +203,7 @@ pub fn parse<'a>(flags: impl Iterator<Item = &'a Flag> + Clone, arguments: &[Str
         };
         let Some(flag) = flags.clone().find(|flag| flag.name == name) else {
             let is_help = matches!(name, "h" | "help");
-            return Err(if is_help {
-                Fault::Help
-            } else {
-                Fault::Refused(format!("flag provided but not defined: -{name}"))
-            });
+            return Err(if is_help { Fault::Help } else { Fault::Unknown(name.to_owned()) });
         };
         let value = match inline {
             Some(value) => value,
@@ -328,7 +327,7 @@ mod tests {
             ("-threshold=x", "invalid value \"x\" for flag -threshold: time: invalid duration \"x\""),
             ("-node-meta=x", "invalid value \"x\" for flag -node-meta: Missing \"=\" value in argument: x"),
         ] {
-            assert_eq!(read(line).unwrap_err(), Fault::Refused(text.to_owned()), "{line}");
+            assert_eq!(read(line).unwrap_err().to_string(), text, "{line}");
         }
     }
 

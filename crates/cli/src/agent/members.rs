@@ -5,11 +5,11 @@ use std::net::IpAddr;
 
 use go::flags::{Flag, Kind};
 use regex::Regex;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use crate::client::{CLIENT, PARTITION, Request};
 use crate::text::{columns, regex_refusal};
-use crate::{Command, Exit, Invocation};
+use crate::{Command, Exit, FORMAT, Invocation};
 
 const ALL_SEGMENTS: &str = "_all";
 
@@ -26,7 +26,7 @@ pub(super) const MEMBERS: Command = Command {
     synopsis: "Lists the members of a cluster",
     shape: "[options]",
     about: "Prints the members that the agent knows through gossip.",
-    flags: &[FLAGS, CLIENT, PARTITION],
+    flags: &[FLAGS, FORMAT, CLIENT, PARTITION],
     run: Some(run),
 };
 
@@ -38,6 +38,18 @@ struct Member {
     port: u16,
     tags: BTreeMap<String, String>,
     status: i64,
+}
+
+/// What `-format=json` prints of a member.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Listed<'a> {
+    name: &'a str,
+    addr: &'a str,
+    port: u16,
+    status: &'a str,
+    r#type: &'a str,
+    tags: &'a BTreeMap<String, String>,
 }
 
 impl Member {
@@ -86,12 +98,21 @@ impl Member {
         (self.tag("role") != "consul", partition != "default", self.tag("segment"), partition, &self.name)
     }
 
-    fn row(&self) -> Vec<String> {
-        let kind = match self.tag("role") {
+    fn kind(&self) -> &'static str {
+        match self.tag("role") {
             "node" => "client",
             "consul" => "server",
             _ => "unknown",
-        };
+        }
+    }
+
+    fn listed(&self) -> Listed<'_> {
+        let Member { name, addr, port, tags, .. } = self;
+        Listed { name, addr, port: *port, status: self.status(), r#type: self.kind(), tags }
+    }
+
+    fn row(&self) -> Vec<String> {
+        let kind = self.kind();
         let mut row = vec![self.name.clone(), self.address(), self.status().to_owned(), kind.to_owned()];
         if kind == "unknown" {
             row.extend(std::iter::repeat_n(String::new(), 5));
@@ -110,6 +131,7 @@ impl Member {
 }
 
 fn run(invocation: &mut Invocation<'_>) -> Exit {
+    let is_json = invocation.wants_json()?;
     let status = invocation.parsed.text("status").to_owned();
     let status = Regex::new(&status)
         .map_err(|error| format!("Failed to compile status regexp: {}", regex_refusal(&error, &status)))?;
@@ -125,10 +147,16 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
     for member in &mut members {
         member.complete(&segment);
     }
+    members.sort_by(|one, other| one.rank().cmp(&other.rank()));
+    if is_json {
+        invocation.say_json(&members.iter().map(Member::listed).collect::<Vec<_>>())?;
+    }
     if members.is_empty() {
         return Ok(2);
     }
-    members.sort_by(|one, other| one.rank().cmp(&other.rank()));
+    if is_json {
+        return Ok(0);
+    }
     let detailed = invocation.parsed.bool("detailed");
     let headers: &[&str] = if detailed {
         &["Node", "Address", "Status", "Tags"]

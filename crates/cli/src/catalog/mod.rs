@@ -2,14 +2,16 @@
 //!
 //! Not here: registering (`services`), health.
 
+pub(crate) mod history;
+
 use std::collections::BTreeMap;
 
 use go::flags::{Flag, Kind};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use crate::client::{CLIENT, NAMESPACE, PARTITION, Path, Request, SERVER};
 use crate::text::{Tabs, columns};
-use crate::{Command, Exit, Invocation};
+use crate::{Command, Exit, FORMAT, Invocation};
 
 const NODES: &[Flag] = &[
     Flag::new("detailed", Kind::Bool, "Print whole node IDs, tagged addresses and metadata."),
@@ -45,16 +47,17 @@ pub(crate) const COMMANDS: &[Command] = &[
         synopsis: "Prints the datacenters, nearest first",
         shape: "[options]",
         about: "Prints the datacenters that the agent knows, one per line.",
-        flags: &[CLIENT, SERVER],
+        flags: &[FORMAT, CLIENT, SERVER],
         run: Some(datacenters),
     },
+    history::HISTORY,
     Command {
         path: "catalog nodes",
         synopsis: "Prints the nodes of a datacenter",
         shape: "[options]",
         about: "Prints the nodes of a datacenter, otherwise the agent's own.\n\n    $ {name} catalog nodes -node-meta \
                 rack=b7",
-        flags: &[NODES, CLIENT, SERVER, PARTITION],
+        flags: &[NODES, FORMAT, CLIENT, SERVER, PARTITION],
         run: Some(nodes),
     },
     Command {
@@ -62,7 +65,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         synopsis: "Prints the names of the services",
         shape: "[options]",
         about: "Prints the services of a datacenter, otherwise the agent's own.\n\n    $ {name} catalog services -node=web-3",
-        flags: &[SERVICES, CLIENT, SERVER, NAMESPACE, PARTITION],
+        flags: &[SERVICES, FORMAT, CLIENT, SERVER, NAMESPACE, PARTITION],
         run: Some(services),
     },
 ];
@@ -72,6 +75,9 @@ fn datacenters(invocation: &mut Invocation<'_>) -> Exit {
     const ERROR_PREFIX: &str = "Error listing datacenters";
     let answer = invocation.ask(Request::get("/v1/catalog/datacenters"), ERROR_PREFIX)?;
     let names: Vec<String> = answer.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
+    if invocation.wants_json()? {
+        return invocation.say_json(&names).map(|()| 0);
+    }
     for name in names {
         invocation.io.say(name);
     }
@@ -79,7 +85,7 @@ fn datacenters(invocation: &mut Invocation<'_>) -> Exit {
 }
 
 /// A node, or the node fields of a service instance. Only the metadata has a different name there.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct Node {
     #[serde(rename = "ID")]
@@ -89,6 +95,7 @@ struct Node {
     datacenter: String,
     tagged_addresses: BTreeMap<String, String>,
     meta: BTreeMap<String, String>,
+    #[serde(skip_serializing)]
     node_meta: BTreeMap<String, String>,
 }
 
@@ -114,6 +121,9 @@ fn nodes(invocation: &mut Invocation<'_>) -> Exit {
         for node in &mut nodes {
             node.meta = std::mem::take(&mut node.node_meta);
         }
+    }
+    if invocation.wants_json()? {
+        return invocation.say_json(&nodes).map(|()| 0);
     }
     if nodes.is_empty() {
         // Compat: printed to stderr, but the exit code is 0.
@@ -170,6 +180,10 @@ fn services(invocation: &mut Invocation<'_>) -> Exit {
         for instance in found.unwrap_or_default().services.into_values() {
             services.entry(instance.service).or_default().extend(instance.tags);
         }
+    }
+    if invocation.wants_json()? {
+        services.values_mut().for_each(|tags| tags.sort());
+        return invocation.say_json(&services).map(|()| 0);
     }
     if services.is_empty() {
         // Compat: printed to stderr, but the exit code is 0.

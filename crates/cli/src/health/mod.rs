@@ -6,12 +6,14 @@ use std::time::Duration;
 use futures_util::future::try_join;
 use go::flags::{Flag, Kind};
 use serde::{Deserialize, Serialize};
-use state::catalog::SERF_HEALTH;
+use state::catalog::{SERF_HEALTH, join_host_port};
+use state::timeline::Timeline;
 use tokio::time::timeout;
 
+use crate::catalog::history;
 use crate::client::{Answer, CLIENT, Client, Failure, Path, Request, SERVER};
-use crate::text::{columns, indented};
-use crate::{Command, CommandError, Exit, Invocation};
+use crate::text::{columns, printable};
+use crate::{Command, CommandError, Exit, FORMAT, Invocation};
 
 const QUERY: &[Flag] = &[
     Flag::new(
@@ -20,7 +22,6 @@ const QUERY: &[Flag] = &[
         "Ask for all instances. Otherwise only those whose checks all pass, as most clients do.",
     ),
     Flag::new("filter", Kind::Text, "Filter expression of the query."),
-    Flag::new("format", Kind::Text, "Output format {pretty|json}").or("pretty"),
     Flag::new("tag", Kind::List, "Tag that the query asks for. May be given several times."),
 ];
 
@@ -30,13 +31,15 @@ pub(crate) const COMMANDS: &[Command] = &[Command {
     shape: "[options] SERVICE",
     about: "Prints every instance of a service, whether clients get it, and why.\n\n    $ {name} catalog explain -tag=v2 \
             web\n\n  The exit code is 0 if there is an instance that clients get, and 2 if there is none.",
-    flags: &[QUERY, CLIENT, SERVER],
+    flags: &[QUERY, FORMAT, CLIENT, SERVER],
     run: Some(explain),
 }];
 
 /// The exit code if clients get no instance.
 const NONE: i32 = 2;
 const OUTPUT_CHARS_MAX: usize = 200;
+/// How many entries of the timeline are shown.
+const CHANGES_MAX: usize = 5;
 const KNOWN_LEADER: &str = "x-consul-knownleader";
 /// The agent may need a server to resolve the token.
 const OWN_WAIT: Duration = Duration::from_secs(2);
@@ -78,6 +81,7 @@ struct Check {
 #[serde(default, rename_all = "PascalCase")]
 struct Node {
     node: String,
+    address: String,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -86,6 +90,25 @@ struct Service {
     #[serde(rename = "ID")]
     id: String,
     service: String,
+    address: String,
+    port: i64,
+    socket_path: String,
+}
+
+impl Explained {
+    /// The host or the socket at which clients reach it.
+    fn address(&self) -> &str {
+        let own = [&self.service.socket_path, &self.service.address].into_iter().find(|own| !own.is_empty());
+        own.unwrap_or(&self.node.address)
+    }
+
+    fn target(&self) -> String {
+        match (self.address(), self.service.port) {
+            ("", _) => "-".to_owned(),
+            (address, 0) => printable(address.as_bytes()),
+            (host, port) => printable(join_host_port(host, port).as_bytes()),
+        }
+    }
 }
 
 /// What is printed of an instance.
@@ -95,6 +118,8 @@ struct Instance<'a> {
     #[serde(rename = "ID")]
     id: &'a str,
     node: &'a str,
+    address: &'a str,
+    port: i64,
     returned: bool,
     reasons: &'a [String],
     #[serde(skip_serializing_if = "<[String]>::is_empty")]
@@ -107,11 +132,7 @@ fn explain(invocation: &mut Invocation<'_>) -> Exit {
     let [service] = arguments.as_slice() else {
         return Err("Must name one SERVICE".into());
     };
-    let is_json = match invocation.parsed.text("format") {
-        "pretty" => false,
-        "json" => true,
-        other => return Err(format!("Unknown format: {other}").into()),
-    };
+    let is_json = invocation.wants_json()?;
 
     let response = ask(invocation, service, is_json)?;
     let has_leader =
@@ -127,20 +148,26 @@ fn explain(invocation: &mut Invocation<'_>) -> Exit {
         invocation.io.complain("No leader can be reached. This answer may be old, and lacks instances that are new.");
     }
 
+    let changes = if has_leader && !is_json { last_changes(invocation, service) } else { Vec::new() };
     if is_json {
-        let shown = rows.iter().map(|Explained { node, service, returned, reasons, warnings, .. }| Instance {
-            id: &service.id,
-            node: &node.node,
-            returned: *returned,
-            reasons,
-            warnings,
+        let shown = rows.iter().map(|row| Instance {
+            id: &row.service.id,
+            node: &row.node.node,
+            address: row.address(),
+            port: row.service.port,
+            returned: row.returned,
+            reasons: &row.reasons,
+            warnings: &row.warnings,
         });
-        let compact =
-            wire::json::to_string(&shown.collect::<Vec<_>>()).map_err(|error| format!("{ERROR_PREFIX}: {error}"))?;
-        invocation.io.say(indented(&compact, "    "));
+        invocation.say_json(&shown.collect::<Vec<_>>())?;
     } else if rows.is_empty() {
         let own = if has_leader { own_instances(invocation, service) } else { Vec::new() };
-        let advice: &[&str] = if own.is_empty() { &NO_INSTANCE } else { &ONLY_OWN };
+        let advice: &[&str] = match (own.is_empty(), changes.is_empty()) {
+            (false, _) => &ONLY_OWN,
+            (true, true) => &NO_INSTANCE,
+            // The timeline has the cause.
+            (true, false) => &NO_INSTANCE[..1],
+        };
         own.iter().map(String::as_str).chain(advice.iter().copied()).for_each(|line| invocation.io.complain(line));
     } else {
         invocation.io.say(table(&rows));
@@ -155,6 +182,7 @@ fn explain(invocation: &mut Invocation<'_>) -> Exit {
             own_instances(invocation, service).into_iter().for_each(|line| invocation.io.complain(line));
         }
     }
+    changes.into_iter().for_each(|line| invocation.io.complain(line));
     Ok(if rows.iter().any(|row| row.returned) { 0 } else { NONE })
 }
 
@@ -177,6 +205,21 @@ fn ask(invocation: &mut Invocation<'_>, service: &str, is_json: bool) -> Result<
         Err(Failure::Status { code: 500, .. }) if may_fall_back => invocation.attempt(request(invocation, true)),
         answer => Ok(answer),
     }
+}
+
+/// The end of the service's timeline. It is empty if there is none, or if the servers are too old to have one.
+fn last_changes(invocation: &mut Invocation<'_>, service: &str) -> Vec<String> {
+    let asking = async |client: Client| timeout(OWN_WAIT, client.ask(history::request(service))).await;
+    let Ok(Ok(Ok(answer))) = invocation.block_on(asking) else { return Vec::new() };
+    let timeline: Timeline = answer.json().unwrap_or_default();
+    if timeline.entries.is_empty() {
+        return Vec::new();
+    }
+
+    let count = timeline.entries.len();
+    let last = &timeline.entries[count.saturating_sub(CHANGES_MAX)..];
+    let title = format!("\nLast changes ({} of {count}; see `catalog history`):", last.len());
+    [title, history::entries_table(last)].into_iter().chain(history::notes(&timeline)).collect()
 }
 
 /// How this agent sees its own instances of the service. The catalog may not have that yet.
@@ -225,10 +268,10 @@ fn warnings(row: &Explained) -> impl Iterator<Item = String> {
 }
 
 fn table(rows: &[Explained]) -> String {
-    let mut table = vec![["Instance", "Node", "Returned", "Why"].map(str::to_owned).to_vec()];
+    let mut table = vec![["Instance", "Node", "Returned", "Address", "Why"].map(str::to_owned).to_vec()];
     table.extend(rows.iter().map(|row| {
         let returned = if row.returned { "yes" } else { "no" };
-        vec![row.service.id.clone(), row.node.node.clone(), returned.to_owned(), row.reasons.join("; ")]
+        vec![row.service.id.clone(), row.node.node.clone(), returned.to_owned(), row.target(), row.reasons.join("; ")]
     }));
     columns(&table)
 }
@@ -241,7 +284,7 @@ mod tests {
     fn each_instance_is_explained_and_the_exit_code_says_whether_clients_get_one() {
         let agent = FakeAgent::new(|asked| match asked.parameter("tag") {
             Some("v2") => Reply::ok(
-                r#"[{"Node":{"Node":"n1"},"Service":{"ID":"web-1"},"Returned":true,"Reasons":["all its checks pass"]},
+                r#"[{"Node":{"Node":"n1","Address":"::1"},"Service":{"ID":"web-1","Port":80},"Returned":true,"Reasons":["all its checks pass"]},
                 {"Node":{"Node":"n2"},"Service":{"ID":"web-2"},"Returned":false,"Reasons":["a","b"],"Checks":[
                 {"Name":"up","Status":"passing","Output":"ok"},{"Name":"http","Status":"critical","Output":"no\nway"}]}]"#,
             ),
@@ -251,20 +294,21 @@ mod tests {
             _ => Reply::ok("[]"),
         });
         let found = agent.run(&["catalog", "explain", "-tag=v2", "web/x"]);
-        let expect = "Instance  Node  Returned  Why\nweb-1     n1    yes       all its checks pass\nweb-2     n2    no        \
-                      a; b\n";
+        let expect = "Instance  Node  Returned  Address   Why\nweb-1     n1    yes       [::1]:80  all its checks pass\n\
+                      web-2     n2    no        -         a; b\n";
         assert_eq!((found.code, found.out.as_str()), (0, expect));
         let note = "Not all hosts have sent their current outputs, so these can be minutes old.";
         assert_eq!(found.err, format!("web-2: \"http\" says \"no\\nway\"\n{note}\n"));
         let json = agent.run(&["catalog", "explain", "-all", "-tag=v3", "-format=json", "web"]);
-        let expect = "[\n    {\n        \"ID\": \"web-1\",\n        \"Node\": \"n1\",\n        \"Returned\": false,\n        \
+        let expect = "[\n    {\n        \"ID\": \"web-1\",\n        \"Node\": \"n1\",\n        \"Address\": \"\",\n        \
+                      \"Port\": 0,\n        \"Returned\": false,\n        \
                       \"Reasons\": [\n            \"it does not have the tag\"\n        ]\n    }\n]\n";
         assert_eq!((json.code, json.out.as_str()), (2, expect));
         let none = agent.run(&["catalog", "explain", "web"]);
         assert_eq!((none.code, none.out.as_str()), (2, ""));
         assert!(none.err.starts_with("No instance of this service is registered"), "{}", none.err);
         assert_eq!(
-            Vec::from_iter(agent.lines().into_iter().filter(|line| !line.starts_with("GET /v1/agent/"))),
+            Vec::from_iter(agent.lines().into_iter().filter(|line| line.starts_with("GET /v1/health/"))),
             [
                 "GET /v1/health/explain/web%2Fx?passing=true&refresh=&tag=v2",
                 "GET /v1/health/explain/web?tag=v3",

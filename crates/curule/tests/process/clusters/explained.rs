@@ -130,7 +130,8 @@ fn the_command_shows_the_current_outputs_of_all_hosts() {
         let address = format!("-http-addr={}", hosts[1].http);
         let words = ["catalog", "explain", &address, "-token", ROOT, "web"];
         let output = Command::new(env!("CARGO_BIN_EXE_curule")).args(words).output().unwrap();
-        String::from_utf8_lossy(&output.stderr).into_owned()
+        let said = String::from_utf8_lossy(&output.stderr).into_owned();
+        said.split("\nLast changes").next().unwrap().to_owned()
     };
     let line = "web: \"Service 'web' check\" says \"latest\"\n";
     let dns = "DNS also returns instances with a warning, unless dns_config.only_passing is set.\n";

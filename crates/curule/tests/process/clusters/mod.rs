@@ -27,4 +27,5 @@ mod read_replicas;
 mod shared_responses;
 pub(crate) mod streams;
 mod tag_override;
+mod timeline;
 pub(crate) mod tls;

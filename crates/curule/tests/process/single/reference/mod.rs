@@ -42,7 +42,7 @@ fn describe(command: &[&str], text: &mut String, shared: &mut Vec<String>) {
     let help = String::from_utf8([output.stdout, output.stderr].concat()).expect("it is text");
     let mut own = help.clone();
     if let Some((before, rest)) = help.split_once("HTTP API Options\n") {
-        let (options, after) = rest.split_at(rest.find("Command Options\n").unwrap_or(rest.len()));
+        let (options, after) = rest.split_at(rest.find("Subcommands:\n").unwrap_or(rest.len()));
         shared.extend(options.split("\n\n").map(|option| option.trim_matches('\n').to_owned()));
         own = format!("{before}{after}");
     }
