@@ -46,7 +46,7 @@ class On(Tests):
         expected = {
             "services": "service:read and node:read",
             "services/web": "node:read and service:read on web",
-            "services/web/changes": "node:read and service:read on web",
+            "services/web/changes": "service:read on web",
             "nodes": "node:read",
             "nodes/here": "node:read on here",
             "kv": "key:read",

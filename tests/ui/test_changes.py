@@ -1,15 +1,14 @@
-"""The recent changes of status of a service."""
+"""The timeline of a service, and what other pages say about health and its changes."""
 
 from __future__ import annotations
 
-import os
 import re
 
-from agent import ROOT, Agent
+from agent import ROOT
 from browser import ACLS, LONG_ID, LONG_NODE, Tests
 from playwright.sync_api import expect
 
-READER = 'service_prefix "" { policy = "read" } node_prefix "" { policy = "read" }'
+READER = 'service_prefix "" { policy = "read" } node "seen" { policy = "read" }'
 
 
 class Changes(Tests):
@@ -20,11 +19,14 @@ class Changes(Tests):
         cls.flags = (ACLS, f'-hcl=acl {{ tokens {{ default = "{ROOT}" }} }}')
         super().setUpClass()
 
-    def report(self, service: str, status: str, output: str = "") -> None:
+    def report(self, service: str, status: str, output: str = "", node: str = LONG_NODE) -> None:
         name = f"{LONG_ID}-{service}"
         check = {"CheckID": name, "Name": "responds", "ServiceID": name, "Status": status, "Output": output}
-        body = {"Node": LONG_NODE, "Address": "192.0.2.1", "Service": {"ID": name, "Service": service}, "Check": check}
+        body = {"Node": node, "Address": "192.0.2.1", "Service": {"ID": name, "Service": service}, "Check": check}
         self.agent.call("PUT", "/v1/catalog/register", body)
+
+    def remove(self, service: str) -> None:
+        self.agent.call("PUT", "/v1/catalog/deregister", {"Node": LONG_NODE, "ServiceID": f"{LONG_ID}-{service}"})
 
     def assert_shown(self, *changes: str) -> None:
         expect(self.view.locator("td[data-title=Status]")).to_have_text(list(changes))
@@ -38,45 +40,67 @@ class Changes(Tests):
         self.link("Changes").click()
         past = ["passing → critical", "not registered → passing"]
         self.assert_shown(*past)
-        expect(self.view.locator("td[data-title=Why]")).to_have_text("responds: <b>refused</b>")
-        expect(self.view.locator("td time")).to_have_count(2)
+        expect(self.view.locator(".output")).to_have_text("<b>refused</b> second line")
+        expect(self.view.get_by_role("img", name="0 healthy instances now; between 0 and 1")).to_be_visible()
         self.assert_accessible()
+
+        self.button("Hour").click()
         self.report("web-sidecar-proxy", "warning")
         self.assert_shown("not registered → warning", *past)
-        self.agent.call("PUT", "/v1/catalog/deregister", {"Node": LONG_NODE, "ServiceID": f"{LONG_ID}-web"})
+        self.remove("web")
         self.assert_shown("critical → not registered", "not registered → warning", *past)
         self.assert_fits_a_phone()
 
-    def test_a_token_sees_no_change_from_before_it_existed(self) -> None:
-        self.report("db", "critical", "too early")
+    def test_a_vanished_service_is_listed_and_its_flapping_is_one_row(self) -> None:
+        for status in ["passing", "critical"] * 20:
+            self.report("queue", status)
+        self.remove("queue")
+
+        self.go("services")
+        self.view.get_by_role("region", name="Vanished services").get_by_role("link", name="queue").click()
+        self.assert_shown("critical → not registered", "flapping", "not registered → passing")
+        expect(self.view).to_contain_text("changed 39 times")
+        self.link("Instances").click()
+        expect(self.view).to_contain_text("deregistered through agent here with token")
+
+    def test_a_token_is_told_that_nodes_are_hidden(self) -> None:
+        self.report("db", "critical", "secret")
+        self.report("db", "warning", node="seen")
         self.agent.call("PUT", "/v1/acl/policy", {"Name": "reader", "Rules": READER})
         secret = self.agent.call("PUT", "/v1/acl/token", {"Policies": [{"Name": "reader"}]})["SecretID"]
-        self.report("db", "warning")
-        self.report("db", "passing")
         self.context.add_init_script(f"sessionStorage.setItem('curule-token', '{secret}')")
-        self.go("services/db/changes")
-        self.assert_shown("warning → passing", "unknown → warning")
-        expect(self.view).to_contain_text("The list starts")
-        expect(self.view).not_to_contain_text("too early")
 
-    def test_a_client_agent_shows_what_is_left_of_a_full_history(self) -> None:
-        self.report("queue", "critical")
-        # These values push the registration out of even the largest history.
-        for number in range(80):
-            self.agent.call("PUT", "/v1/kv/large", str(number % 10) * 500_000)
-        self.report("queue", "warning")
-        self.report("queue", "critical")
-        ui = [] if os.environ.get("UI_DIR") else ["-ui"]
-        client = Agent(*self.flags, *ui, token=ROOT, node="client", mode=("-bind=127.0.0.1", f"-retry-join=127.0.0.1:{self.agent.serf}"))
-        self.addCleanup(client.stop)
-        client.wait()
-        self.context.remove_listener("request", self.requested)
-        self.page.goto(f"{client.ui}services/queue/changes")
-        self.assert_shown("warning → critical", "unknown → warning")
+        self.go("services/db/changes")
+        self.assert_shown("not registered → warning")
+        expect(self.view).to_contain_text("This timeline is partial")
+        expect(self.view).not_to_contain_text("secret")
 
     def test_a_failed_read_is_shown(self) -> None:
-        self.report("cache", "passing")
-        self.page.route(re.compile("/v1/watch"), lambda route: route.fulfill(status=501, body="the servers have no streams"))
+        self.page.route(re.compile("/v1/service-history/"), lambda route: route.fulfill(status=501, body="the servers are too old"))
         self.go("services/cache/changes")
-        expect(self.view.get_by_role("status")).to_contain_text("the servers have no streams")
-        expect(self.view).not_to_contain_text("No recent changes")
+        expect(self.view.get_by_role("alert")).to_contain_text("the servers are too old")
+
+    def test_a_new_output_does_not_move_the_time_of_a_status(self) -> None:
+        self.report("clock", "passing")
+        self.report("clock", "critical", "at 1")
+        failed = self.agent.call("GET", "/v1/service-history/clock")["Entries"][-1]["Time"]
+        self.report("clock", "critical", "at 2")
+
+        self.go("services/clock")
+        expect(self.view.locator(".changed")).to_contain_text("became critical")
+        expect(self.view.locator(".changed time")).to_have_attribute("datetime", re.compile(f"^{failed[:21]}"))
+
+    def test_a_service_that_is_down_comes_first_and_its_node_stays_green(self) -> None:
+        self.report("rank-a", "critical", node="host-1")
+        self.report("rank-a", "passing", node="host-2")
+        self.report("rank-b", "critical", node="host-1")
+
+        self.go("services?filter=rank-")
+        expect(self.view.locator(".row a")).to_have_text(["rank-b", "rank-a"])
+        self.go("nodes?filter=host-1")
+        expect(self.view.locator(".row > .glyph")).to_have_attribute("title", "passing")
+
+    def test_callers_are_unknown_without_a_mesh(self) -> None:
+        self.report("stock", "passing")
+        self.go("services/stock/topology")
+        expect(self.view.get_by_role("region", name="Callers")).to_contain_text("Unknown")

@@ -37,6 +37,12 @@ class Operation(Tests):
         self.assert_accessible()
         self.assert_fits_a_phone()
 
+    def test_a_partial_search_says_so(self) -> None:
+        for _ in range(201):
+            self.agent.call("GET", "/v1/status/leader")
+        self.go("audit")
+        expect(self.view).to_contain_text("This result is partial: searched back to")
+
     def test_each_destination_shows_its_state(self) -> None:
         self.go("snapshots")
         rows = self.view.get_by_role("row")

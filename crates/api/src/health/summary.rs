@@ -9,7 +9,7 @@ use serde::Serialize;
 use state::catalog::{
     CONNECT_PROXY, CheckServiceNode, DumpQuery, InternalNodeDump, InternalServiceDump, NodeInfo, NodesQuery, StringMap,
 };
-use state::health::{CRITICAL, HealthCheck, WARNING, is_maintenance};
+use state::health::{CRITICAL, HealthCheck, PASSING, WARNING, is_maintenance};
 
 use crate::Api;
 use crate::http::{Caller, Failure, Filtering, Rendered, Reply, Request, answer_key, read_options, serve_query};
@@ -55,6 +55,8 @@ struct NodeSummary<'a> {
     #[serde(flatten)]
     health: Counts,
     maintenance: bool,
+    /// The worst status among the node's own checks.
+    status: &'static str,
 }
 
 impl Counts {
@@ -112,12 +114,15 @@ fn summarize_node(info: &NodeInfo) -> NodeSummary<'_> {
     for check in &info.checks {
         health.count(&check.status);
     }
+    let has_own =
+        |status: &&str| info.checks.iter().any(|check| check.service_id.is_empty() && check.status == *status);
     NodeSummary {
         node: &info.node,
         id: &info.id,
         address: &info.address,
         meta: &info.meta,
         services: info.services.len(),
+        status: [CRITICAL, WARNING].into_iter().find(has_own).unwrap_or(PASSING),
         health,
         maintenance: info.checks.iter().any(|check| check.service_id.is_empty() && is_maintenance(&check.check_id)),
     }

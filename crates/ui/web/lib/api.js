@@ -19,7 +19,7 @@ export const primaryDatacenter = told("primary") || ownDatacenter;
 
 /**
  * @typedef {Record<string, string | number | boolean | null | undefined>} Params
- * @typedef {{ method?: string, params?: Params, body?: unknown, signal?: AbortSignal, as?: "json" | "text" | "blob" | "stream" }} Options
+ * @typedef {{ method?: string, params?: Params, body?: unknown, signal?: AbortSignal, as?: "json" | "text" | "blob" }} Options
  * @typedef {{ data: any, index: number, filtered: boolean, headers: Headers, size: number }} Reply `size` in characters
  */
 
@@ -189,7 +189,6 @@ export async function call(address, { method = "GET", params = {}, body, signal,
       : (await response.text()).trim();
     throw new ApiError(text || statusText(response.status), response.status, response.headers);
   }
-  if (as === "stream") return replied(response.body, response.headers);
   if (as === "blob") return replied(await response.blob(), response.headers);
   const text = await response.text();
   return replied(as === "text" ? text : text === "" ? null : parsed(text), response.headers, text.length);

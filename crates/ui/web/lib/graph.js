@@ -8,7 +8,7 @@ const GAP = 80;
 
 /**
  * @typedef {{ from: number, to: number, kind?: string }} Line `kind` is a class; the numbers are positions in the columns
- * @typedef {{ title: string, cards: unknown[], lines?: Line[] }} Column its lines lead to the next column
+ * @typedef {{ title: string, cards: unknown[], lines?: Line[], empty?: string }} Column its lines lead to the next column; `empty` stands for no cards
  */
 
 /** @param {Line} line */
@@ -20,9 +20,9 @@ function curve({ from, to, kind = "" }) {
 /** @param {Column[]} columns @param {"" | "stacked"} [kind] `stacked`: a phone shows the columns below each other, without lines */
 export function graph(columns, kind = "") {
   const height = ROW * Math.max(1, ...columns.map(({ cards }) => cards.length));
-  const column = (/** @type {Column} */ { title, cards, lines }) => html`<section aria-label=${title}>
+  const column = (/** @type {Column} */ { title, cards, lines, empty = "None" }) => html`<section aria-label=${title}>
       <h2>${title}</h2>
-      ${cards.length ? html`<ul>${cards.map((card) => html`<li>${card}</li>`)}</ul>` : html`<p class="quiet">None</p>`}
+      ${cards.length ? html`<ul>${cards.map((card) => html`<li>${card}</li>`)}</ul>` : html`<p class="quiet">${empty}</p>`}
     </section>
     ${lines ? html`<svg class="lines" width=${GAP} height=${height} aria-hidden="true">${lines.map(curve)}</svg>` : null}`;
   return html`<div class="graph ${kind}" tabindex="0">${columns.map(column)}</div>`;

@@ -34,13 +34,13 @@ export async function date(indexes, done) {
 }
 
 /** "2 minutes ago", or nothing where that isn't known. @param {number} index */
-export function timeOf(index) {
+function timeOf(index) {
   const time = times.get(index);
   return time ? when(time) : null;
 }
 
-/** "changed 2 minutes ago", or nothing where that isn't known. @param {number} index */
-export function changed(index) {
+/** "changed 2 minutes ago", or nothing where that isn't known. @param {number} index @param {string} [verb] */
+export function changed(index, verb = "changed") {
   const time = timeOf(index);
-  return time ? html`<span class="changed">changed ${time}</span>` : null;
+  return time ? html`<span class="changed">${verb} ${time}</span>` : null;
 }

@@ -22,6 +22,8 @@ export class View extends HTMLElement {
     this.data = {};
     /** @type {Set<string>} names whose responses were filtered by ACLs */
     this.filtered = new Set();
+    /** @type {Record<string, Headers>} the headers of the responses, by name */
+    this.headers = {};
     this.place = /** @type {import("./router.js").Place} */ ({});
     this.isScheduled = false;
     /** Whether the autofocus field has been focused. This happens only once. */
@@ -110,8 +112,9 @@ export class View extends HTMLElement {
   query(name, address, options) {
     return new Live(
       address,
-      ({ data, filtered }) => {
+      ({ data, filtered, headers }) => {
         this.data[name] = data;
+        this.headers[name] = headers;
         if (filtered) this.filtered.add(name);
         else this.filtered.delete(name);
         this.loaded(name);
@@ -234,6 +237,9 @@ export function nothing({ what, permission = "", isFiltered = false, isSearch = 
     </div>
   `;
 }
+
+/** Says that a result lacks something. @param {unknown} text */
+export const partial = (text) => html`<p class="note">${icon("warning")} <span>${text}</span></p>`;
 
 /** The agent does not say which permission is missing, so callers name each that can be. @param {string[]} permissions */
 export const partly = (...permissions) => html`

@@ -5,7 +5,7 @@ import { Authors } from "../lib/authors.js";
 import { html } from "../lib/lit.js";
 import { header, search, table, when } from "../lib/parts.js";
 import { remember } from "../lib/router.js";
-import { View, nothing } from "../lib/view.js";
+import { View, nothing, partial } from "../lib/view.js";
 
 /**
  * @typedef {{ id: string, timestamp: string, auth: { accessor_id: string, subject?: string }, response: { status: string },
@@ -50,6 +50,7 @@ class Audit extends View {
       const hint = html`To record the requests to this agent, add an <code>audit</code> block to its configuration.`;
       return html`${header(this.heading)} ${nothing({ what: "audit log", hint })}`;
     }
+    const end = this.headers["events"]?.get("X-Curule-Searched-Back-To");
     return html`
       ${header(this.heading)}
       <form class="bar" @submit=${(/** @type {SubmitEvent} */ event) => this.submitted(event)}>
@@ -57,6 +58,7 @@ class Audit extends View {
         <button type="submit">Search</button>
         <span class="quiet">The newest requests to this agent.</span>
       </form>
+      ${end ? partial(`This result is partial: searched back to ${new Date(end).toLocaleString()}. The log has older requests.`) : null}
       ${events.length
         ? table(["When", "Token", "From", "Request", "Result"], events, (event) => event.id, (event) => cells(event, this.authors), "wrapped")
         : nothing({ what: "requests", isSearch: this.text !== "" })}

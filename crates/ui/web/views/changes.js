@@ -1,48 +1,53 @@
-/** The recent changes of status of a service's instances and their sidecars. */
+/** The timeline of a service and its sidecars: what has happened to each instance, when and why. */
 
 import { path } from "../lib/api.js";
+import { chart } from "../lib/chart.js";
+import { counted } from "../lib/format.js";
 import { html } from "../lib/lit.js";
-import { badge, table, worst } from "../lib/parts.js";
-import { longestReplay, replay } from "../lib/replay.js";
-import { date, timeOf } from "../lib/times.js";
-import { View, forbidden, nothing, partly } from "../lib/view.js";
+import { badge, choice, table, when } from "../lib/parts.js";
+import { remember } from "../lib/router.js";
+import { View, forbidden, nothing, partial, partly } from "../lib/view.js";
 import { serviceHeader, toServices } from "./service_tabs.js";
 
-/** @typedef {{ index: number, node: string, id: string, from: string, to: string, reasons: string[] }} Row `from` is empty if it is unknown */
+/**
+ * @typedef {{ Time: string, FirstTime?: string, Index: number, Node: string, ServiceID: string, Event: string, Description: string,
+ *   Status: string | null, PreviousStatus: string | null, Check?: { CheckID: string, Status: string | null, Output: string } }} Entry
+ * @typedef {{ Entries: Entry[], Points: import("../lib/chart.js").Point[], Notes: string[] }} Timeline
+ */
 
-const ROWS_MAX = 100;
-const OUTPUT_MAX = 200;
-/** A busy service is read no more often. */
-const PAUSE_MS = 1000;
-const RETRY_MS = 10_000;
+/** Entries that are shown at first; more follow on demand. */
+const SHOWN = 100;
+const HOUR_MS = 3_600_000;
+/** The values of `since`, with their titles. @type {[string, string][]} */
+const RANGES = [["1h", "Hour"], ["24h", "Day"], ["168h", "Week"], ["", "All"]];
 const ABSENT = "not registered";
 
-/** @param {import("./checks.js").Check} check */
-function reason({ Name, CheckID, ServiceID, Output, Notes }) {
-  const detail = (Output || Notes).trim().split("\n", 1)[0]?.slice(0, OUTPUT_MAX);
-  return `${Name || CheckID}${ServiceID ? "" : " (node check)"}${detail ? `: ${detail}` : ""}`;
+/** @param {string} time */
+const exactly = (time) => new Date(time).toLocaleString();
+
+/** @param {Entry} entry */
+function status({ Event, Status, PreviousStatus }) {
+  if (Event === "flapping") return badge("warning", "flapping");
+  return Status === PreviousStatus ? badge(Status ?? ABSENT) : html`${badge(PreviousStatus ?? ABSENT)} → ${badge(Status ?? ABSENT)}`;
 }
 
-/** @param {Row} row */
-const cells = ({ index, node, id, from, to, reasons }) => [
-  timeOf(index) ?? `index ${index}`,
-  html`<b>${id}</b> <span class="quiet">on ${node}</span>`,
-  html`${from ? badge(from) : html`<span class="quiet">unknown</span>`} → ${badge(to)}`,
-  reasons.length ? reasons.join("; ") : null,
+/** @param {Entry} entry */
+function why({ Event, Description, FirstTime, Check }) {
+  const label = Event === "flapping" || Event === "removed" ? "Last failure: " : "";
+  return html`${Description}${FirstTime ? `. It began at ${exactly(FirstTime)}` : null}
+  ${Check?.Output ? html`<span class="output">${label}${Check.Output}</span>` : null}`;
+}
+
+/** @param {Entry} entry */
+const cells = (entry) => [
+  html`${exactly(entry.Time)} <span class="quiet">${when(Date.parse(entry.Time))}</span>`,
+  html`<b>${entry.ServiceID}</b> <span class="quiet">on ${entry.Node}</span>`,
+  status(entry),
+  why(entry),
 ];
 
 class Changes extends View {
-  /** Newest first; `null` before the first answer. @type {Row[] | null} */
-  rows = null;
-  /** The last known status of each instance. @type {Map<string, string>} */
-  statuses = new Map();
-  position = "";
-  /** The changes after this index are known. */
-  since = 0;
-  failure = "";
-  isReading = false;
-  isBehind = false;
-  left = new AbortController();
+  most = SHOWN;
 
   get heading() {
     return this.place.parts[0] ?? "";
@@ -52,90 +57,57 @@ class Changes extends View {
     return toServices();
   }
 
-  get services() {
-    return [this.heading, `${this.heading}-sidecar-proxy`];
+  get range() {
+    return RANGES.find(([since]) => since === this.place.query.get("since"))?.[0] ?? "";
   }
 
-  /** These queries say when there is more to read. */
   start() {
-    const [own = "", sidecar = ""] = this.services;
-    this.watch("instances", path("health", "service", own));
-    this.watchPart("sidecars", path("health", "service", sidecar));
+    const params = { since: this.range || null };
+    this.watch("timeline", path("service-history", this.heading), { params });
+    this.watchPart("sidecars", path("service-history", `${this.heading}-sidecar-proxy`), { params });
   }
 
-  disconnectedCallback() {
-    super.disconnectedCallback();
-    this.left.abort();
+  /** @param {string} since */
+  chooseRange(since) {
+    this.place.query.set("since", since);
+    remember("since", since);
+    for (const live of [...this.lives.splice(0), ...this.parts.values()]) live.stop();
+    this.start();
+    this.update();
   }
 
-  loaded() {
-    this.isBehind = true;
-    if (!this.isReading) void this.catchUp();
-  }
-
-  async catchUp() {
-    this.isReading = true;
-    while (this.isBehind && this.isConnected) {
-      this.isBehind = false;
-      try {
-        await this.read();
-        this.failure = "";
-      } catch (error) {
-        [this.failure, this.isBehind] = [error instanceof Error ? error.message : String(error), true];
-      }
-      this.update();
-      await new Promise((resolve) => setTimeout(resolve, this.failure ? RETRY_MS : PAUSE_MS));
-    }
-    this.isReading = false;
-  }
-
-  async read() {
-    const { signal } = this.left;
-    let found = this.position ? await replay(this.services, this.position, signal) : null;
-    if (!found?.changes) {
-      const longest = await longestReplay(this.services, this.lives[0]?.index ?? 0, signal);
-      if (!longest.changes) throw new Error("The servers' history changes too fast.");
-      [found, this.since, this.rows] = [longest, longest.after, []];
-      this.statuses.clear();
-    }
-    this.position = found.position;
-    const added = (found.changes ?? []).flatMap((change) => this.rowsOf(change));
-    this.rows = [...added.reverse(), ...(this.rows ?? [])].slice(0, ROWS_MAX);
-    void date([this.since, ...this.rows.map(({ index }) => index)], () => this.update());
-  }
-
-  /** No row if the status has stayed the same. @param {import("../lib/replay.js").Change} change @returns {Row[]} */
-  rowsOf({ Index, Node, ID, Record }) {
-    const key = JSON.stringify([Node, ID]).toLowerCase();
-    const from = this.statuses.get(key) ?? (Record?.Service.CreateIndex === Index ? ABSENT : "");
-    const to = Record ? worst(Record.Checks) : ABSENT;
-    if (Record) this.statuses.set(key, to);
-    else this.statuses.delete(key);
-    // Most changes of a passing instance are new output of its checks.
-    if (to === (from || "passing")) return [];
-    const reasons = (Record?.Checks ?? []).filter(({ Status }) => Status !== "passing").map(reason);
-    return [{ index: Index, node: Node, id: ID, from, to, reasons }];
+  /** @param {Timeline} timeline */
+  chart({ Points }) {
+    const times = Points.flatMap(({ Time }) => (Time ? [Date.parse(Time)] : []));
+    const last = Math.max(Date.now(), ...times);
+    // The margins show the numbers before the first change and after the last.
+    const span = this.range ? parseInt(this.range, 10) * HOUR_MS : last - Math.min(last, ...times) || HOUR_MS;
+    return chart(Points, last - span * (this.range ? 1 : 1.03), last + span * 0.01);
   }
 
   content() {
-    const { rows, failure } = this;
-    const hasNone = rows ? rows.length === 0 : failure !== "";
-    if (hasNone && this.filtered.has("instances") && !this.data["instances"]?.length) {
-      return html`${serviceHeader(this.heading, "changes")} ${forbidden(`node:read and service:read on ${this.heading}`)}`;
-    }
-    const top = html`${serviceHeader(this.heading, "changes")}
-    ${this.filtered.has("instances") ? partly("service:read", "node:read") : null}
-    ${failure ? html`<p class="note warning" role="status"><span>The newest changes can't be shown: ${failure}</span></p>` : null}`;
-    if (!rows) return top;
-    const start = this.since > 1 ? html`The list starts ${timeOf(this.since) ?? `after index ${this.since}`}.` : null;
+    const timeline = /** @type {Timeline} */ (this.data["timeline"]);
+    const sidecars = /** @type {Timeline | undefined} */ (this.data["sidecars"]);
+    const entries = [...timeline.Entries, ...(sidecars?.Entries ?? [])].sort((one, other) => other.Index - one.Index);
+    const hasInstances = timeline.Points.some((point) => point.Passing + point.Warning + point.Critical + point.Flapping > 0);
+
+    const top = serviceHeader(this.heading, "changes");
+    const isFiltered = this.filtered.has("timeline");
+    if (isFiltered && !entries.length && !hasInstances) return html`${top} ${forbidden("node:read")}`;
+
+    const notes = new Set([...timeline.Notes, ...(sidecars?.Entries.length ? sidecars.Notes : [])]);
+    const shown = entries.slice(0, this.most);
+    const key = (/** @type {Entry} */ entry) => JSON.stringify([entry.Index, entry.Node, entry.ServiceID, entry.Event]);
     return html`${top}
-    ${rows.length
-      ? table(["When", "Instance", "Status", "Why"], rows, (row) => JSON.stringify([row.index, row.node, row.id, row.to]), cells, "wrapped")
-      : nothing({ what: "recent changes of status" })}
-    <p class="quiet">
-      ${rows.length === ROWS_MAX ? `These are the newest ${ROWS_MAX} changes.` : start}
-      ${start ? "Servers keep only recent changes, and a token sees none from before its own last change. So an instance's first recovery may be missing." : null}
-    </p>`;
+    <div class="bar">${choice("Time", this.range, RANGES, (since) => this.chooseRange(since))}</div>
+    ${notes.size ? partial(`This timeline is partial. ${[...notes].join(" ")}`) : isFiltered ? partly("node:read") : null}
+    ${hasInstances ? this.chart(timeline) : null}
+    ${entries.length ? table(["When", "Instance", "Status", "Why"], shown, key, cells, "wrapped") : nothing({ what: "recorded changes in this time" })}
+    ${entries.length > shown.length
+      ? html`<p class="center">
+          <button type="button" @click=${() => ((this.most *= 4), this.update())}>Show more of ${counted(entries.length, "change")}</button>
+        </p>`
+      : null}`;
   }
 }
 

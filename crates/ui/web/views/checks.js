@@ -1,12 +1,12 @@
 /** Health checks with their output. */
 
 import { html } from "../lib/lit.js";
-import { badge, urgency } from "../lib/parts.js";
+import { badge, urgency, when } from "../lib/parts.js";
 import { changed, date } from "../lib/times.js";
 
 /**
  * @typedef {{ Node: string, CheckID: string, Name: string, Status: string, Notes: string, Output: string,
- *   ServiceID: string, ServiceName: string, Type?: string, ModifyIndex: number }} Check
+ *   ServiceID: string, ServiceName: string, Type?: string, CreateIndex: number, ModifyIndex: number }} Check
  */
 
 /** Finds out when these checks changed last. @param {Check[]} list @param {() => void} done */
@@ -18,8 +18,21 @@ function runner(check) {
   return agent ? html`<p class="quiet">Runs on ${agent}, for a node without an agent.</p>` : null;
 }
 
-/** Failing checks first. @param {Check[]} list */
-export function checks(list) {
+/**
+ * Since when a check has its status, if the timeline says so. Its index also moves with each new output.
+ * @param {Check} check
+ * @param {import("./changes.js").Entry[]} entries
+ */
+function since(check, entries) {
+  const last = entries.findLast(({ Node, Check }) => Node === check.Node && Check?.CheckID === check.CheckID);
+  if (!last || last.Index < check.CreateIndex) return null;
+
+  const status = last.Event === "flapping" ? last.Status : last.Check?.Status;
+  return status === check.Status ? html`<span class="changed">became ${status} ${when(Date.parse(last.Time))}</span>` : null;
+}
+
+/** Failing checks first. @param {Check[]} list @param {import("./changes.js").Entry[]} [entries] the timeline of their instance */
+export function checks(list, entries = []) {
   if (!list.length) return html`<p class="quiet">No checks: without any, it counts as passing.</p>`;
   const sorted = [...list].sort((one, other) => urgency(one.Status, other.Status));
   return html`<ul class="checks">
@@ -28,7 +41,7 @@ export function checks(list) {
         <div class="line">
           ${badge(check.Status)} <b>${check.Name || check.CheckID}</b>
           <span class="quiet">${check.ServiceID ? "" : "node check · "}${check.Type ? `${check.Type} · ` : ""}${check.CheckID}</span>
-          <span class="quiet end">${changed(check.ModifyIndex)}</span>
+          <span class="quiet end">${since(check, entries) ?? changed(check.ModifyIndex, "output or status updated")}</span>
         </div>
         ${runner(check)}
         ${check.Notes ? html`<p class="quiet">${check.Notes}</p>` : null}

@@ -101,7 +101,7 @@ class Node extends View {
     }));
     services.sort((one, other) => urgency(one.status, other.status));
     return html`
-      ${header(html`${mark(isMaintained ? "maintenance" : worst(all.map((check) => ({ ...check, CheckID: "" }))))} ${this.heading}`, actions, this.above)}
+      ${header(html`${mark(isMaintained ? "maintenance" : worst(own.map((check) => ({ ...check, CheckID: "" }))))} ${this.heading}`, actions, this.above)}
       <dl class="facts">
         <div><dt>address</dt><dd>${copyable(node.Address)}</dd></div>
         ${node.ID ? html`<div><dt>id</dt><dd>${shortId(node.ID)}</dd></div>` : null}

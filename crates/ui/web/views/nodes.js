@@ -11,7 +11,7 @@ import { nothing, partly } from "../lib/view.js";
 
 /**
  * @typedef {{ Node: string, ID: string, Address: string, Meta: Record<string, string> | null, Services: number,
- *   Passing: number, Warning: number, Critical: number, Maintenance: boolean }} Summary
+ *   Passing: number, Warning: number, Critical: number, Status: string, Maintenance: boolean }} Summary
  * @typedef {{ Node: string, CertificateExpires: string, RenewalOverdue: boolean }} Member
  */
 
@@ -21,9 +21,8 @@ const COMMON = ["consul-network-segment", "consul-version"];
 /** That route can't block. */
 const MEMBERS_EVERY_MS = 15_000;
 
-/** A node's own checks count, and those of its services. @param {Summary} node */
-export const status = (node) =>
-  node.Maintenance ? "maintenance" : node.Critical ? "critical" : node.Warning ? "warning" : "passing";
+/** Only a node's own checks count. Those of its services are in the column Checks. @param {Summary} node */
+export const status = (node) => (node.Maintenance ? "maintenance" : node.Status);
 
 class Nodes extends Filtered {
   get heading() {
@@ -38,7 +37,7 @@ class Nodes extends Filtered {
 
   loaded(/** @type {string} */ name) {
     if (name !== "nodes") return;
-    /** @type {Summary[]} */ (this.data["nodes"]).sort((one, other) => urgency(status(one), status(other)));
+    /** @type {Summary[]} */ (this.data["nodes"]).sort((one, other) => urgency(status(one), status(other)) || other.Critical - one.Critical);
   }
 
   content() {

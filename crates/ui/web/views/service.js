@@ -6,7 +6,7 @@ import { Filtered, pairs } from "../lib/filtered.js";
 import { counted, number } from "../lib/format.js";
 import { html, repeat } from "../lib/lit.js";
 import { glyphs } from "../lib/icons.js";
-import { allTags, copyable, facts, header, icon, mark, tags, urgency, worst } from "../lib/parts.js";
+import { allTags, copyable, facts, header, icon, mark, tags, urgency, when, worst } from "../lib/parts.js";
 import { to } from "../lib/router.js";
 import { nothing, partly } from "../lib/view.js";
 import { checks, dated } from "./checks.js";
@@ -14,6 +14,7 @@ import { serviceHeader, toServices } from "./service_tabs.js";
 
 /**
  * @typedef {import("./checks.js").Check} Check
+ * @typedef {import("./changes.js").Entry} Entry
  * @typedef {{ Node: { Node: string, Address: string, Datacenter: string, Meta: Record<string, string> | null },
  *   Service: { ID: string, Service: string, Kind?: string, Tags: string[] | null, Address: string, Port: number,
  *     SocketPath?: string, Meta: Record<string, string> | null, Weights?: { Passing: number, Warning: number },
@@ -56,10 +57,19 @@ class Service extends Filtered {
     return this.peer ? header(html`${this.heading} <span class="kind">from peer ${this.peer}</span>`, null, this.above) : serviceHeader(this.heading, "instances");
   }
 
+  /** Why the service has no instance. */
+  get absence() {
+    const last = /** @type {Entry | undefined} */ (this.data["timeline"]?.Entries.at(-1));
+    if (last?.Event !== "removed") return "No agent has registered this service.";
+    return html`The last one was removed ${when(Date.parse(last.Time))}: ${last.Description}.
+      See <a href=${to("services", this.heading, "changes")}>all changes</a>.`;
+  }
+
   start() {
     const { peer } = this;
     this.watch("instances", path("health", "explain", this.heading), { params: { passing: true, peer } });
     this.watchPart("mesh", path("health", "connect", this.heading), { params: { peer } });
+    if (!peer) this.watchPart("timeline", path("service-history", this.heading));
     // Consul's address of one instance.
     const [, , node, id] = this.place.parts;
     if (id) this.open.set(`${node}/${id}`, true);
@@ -145,7 +155,7 @@ class Service extends Filtered {
         what: "instances",
         permission: `node:read and service:read on ${this.heading}`,
         isFiltered: this.filtered.has("instances"),
-        hint: this.peer ? "The peer exports no instance of this service." : "No agent has registered this service.",
+        hint: this.peer ? "The peer exports no instance of this service." : this.absence,
       })}`;
     }
     const shown = found.slice(0, this.most);
@@ -217,8 +227,9 @@ class Service extends Filtered {
   details(instance) {
     const { Service, Checks } = instance;
     const sidecar = this.sidecars.get(idOf(instance));
+    const entries = /** @type {Entry[]} */ (this.data["timeline"]?.Entries ?? []).filter(({ ServiceID }) => ServiceID === Service.ID);
     return html`<div class="details">
-      ${allTags(Service.Tags)} ${checks(Checks)}
+      ${allTags(Service.Tags)} ${checks(Checks, entries)}
       ${sidecar ? html`<h3>Sidecar ${sidecar.Service.ID}</h3> ${checks(sidecar.Checks.filter((check) => check.ServiceID))}` : null}
       ${facts(Service.Meta)}
       ${this.peer ? null : this.actions(instance)}

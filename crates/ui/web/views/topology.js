@@ -60,14 +60,15 @@ class Topology extends View {
     ${graph([
       {
         title: "Callers",
+        empty: "Unknown. No proxy of the mesh calls it, and lookups by DNS or HTTP are not recorded.",
         cards: callers.map((one) => card(one, toIntention(one.Name, own))),
         lines: callers.map((one, from) => ({ from, to: 0, kind: kind(one) })),
       },
       { title: "Service", cards: [self], lines: called.map((one, at) => ({ from: 0, to: at, kind: kind(one) })) },
-      { title: "Upstreams", cards: called.map((one) => card(one, toIntention(own, one.Name))) },
+      { title: "Upstreams", empty: "Unknown. It calls no service through the mesh.", cards: called.map((one) => card(one, toIntention(own, one.Name))) },
     ], "stacked")}
     <p class="quiet">
-      Calls are known from the upstreams of proxies, and for transparent proxies from intentions.
+      Calls are known from the upstreams of proxies, and for transparent proxies from intentions. Calls outside the mesh are not shown.
       ${Math.max(Downstreams.length, Upstreams.length) > CARDS_MAX ? `Each side shows ${CARDS_MAX} services at most.` : null}
     </p>`;
   }
