@@ -10,13 +10,13 @@ use crate::faults::ledger::assert_no_write_is_lost;
 use crate::fixture::{self, FAST, Member, server_home, this};
 use crate::harness::{unpack, wait_until};
 
-const RECORDED: Level = Level::MEMBERS;
+const RECORDED: Level = Level::RECEIPTS;
 
 #[test]
 fn the_level_rises_with_the_last_server_and_no_write_is_lost() {
     let held = format!("{FAST}max_feature_level = {RECORDED}");
     let home = server_home("old", &held, &[]);
-    unpack("formats/format_11/data.tar.gz", &home.data_dir());
+    unpack("formats/format_12/data.tar.gz", &home.data_dir());
     let first = home.start();
 
     let mut servers = Vec::from(["s2", "s3"].map(|name| fixture::server(name, &held, &[], &[&first])));
