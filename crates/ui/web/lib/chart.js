@@ -38,7 +38,7 @@ export function chart(points, start, end) {
   return html`<figure class="chart">
     <figcaption>
       <b>Healthy instances</b>
-      <span class="quiet">${LAYERS.toReversed().map(([kind, name]) => html`<span class="key ${kind}"></span>${name}`)}</span>
+      <span class="quiet">${LAYERS.toReversed().map(([kind, name]) => html`<span class="legend"><span class="key ${kind}"></span>${name}</span>`)}</span>
     </figcaption>
     <div class="axis counts" aria-hidden="true"><span>${number(top)}</span><span>0</span></div>
     <svg viewBox="0 0 ${WIDTH} ${top}" preserveAspectRatio="none" role="img" aria-label=${summary}>${layers}</svg>

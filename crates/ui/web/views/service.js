@@ -57,10 +57,10 @@ class Service extends Filtered {
     return this.peer ? header(html`${this.heading} <span class="kind">from peer ${this.peer}</span>`, null, this.above) : serviceHeader(this.heading, "instances");
   }
 
-  /** Why the service has no instance. */
-  get absence() {
+  /** How the last instance went, if the timeline ends with that. */
+  get removal() {
     const last = /** @type {Entry | undefined} */ (this.data["timeline"]?.Entries.at(-1));
-    if (last?.Event !== "removed") return "No agent has registered this service.";
+    if (last?.Event !== "removed" || this.filtered.has("timeline")) return null;
     return html`The last one was removed ${when(Date.parse(last.Time))}: ${last.Description}.
       See <a href=${to("services", this.heading, "changes")}>all changes</a>.`;
   }
@@ -154,8 +154,9 @@ class Service extends Filtered {
       ${nothing({
         what: "instances",
         permission: `node:read and service:read on ${this.heading}`,
-        isFiltered: this.filtered.has("instances"),
-        hint: this.peer ? "The peer exports no instance of this service." : this.absence,
+        // Without a token, an empty list counts as filtered.
+        isFiltered: this.filtered.has("instances") && !this.removal,
+        hint: this.peer ? "The peer exports no instance of this service." : (this.removal ?? "No agent has registered this service."),
       })}`;
     }
     const shown = found.slice(0, this.most);
