@@ -34,7 +34,8 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
     let is_json = invocation.wants_json()?;
     let service = invocation.argument(0).unwrap_or_default().to_owned();
 
-    let answer = match invocation.attempt(request(&service).with_some("since", invocation.parsed.text("since")))? {
+    let request = request(&service).with_some("since", invocation.parsed.text("since"));
+    let answer = match invocation.attempt(request.with_if(invocation.stale(), "stale"))? {
         Err(Failure::Status { code: 404, .. }) => {
             return Err(format!("{ERROR_PREFIX}: this agent runs Consul or an older Curule").into());
         }
