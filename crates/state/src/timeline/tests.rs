@@ -188,14 +188,18 @@ fn the_limits_of_an_instance_and_a_service_say_what_they_drop() {
 
 #[test]
 fn a_server_that_has_loaded_a_snapshot_drops_the_same_entries_at_the_total_limit() {
-    let long = "x".repeat(BYTES_MAX / 100);
+    let register = |world: &mut World, number: usize| {
+        let name = format!("s{number}");
+        let service = json!({"Service": name, "Address": "x".repeat(BYTES_MAX / 100)});
+        world.run(Command::Register(decode(json!({"Node": "n", "Address": "10.0.0.1", "Service": service}))));
+    };
     let mut world = with_web();
     world.flap(3, 0);
-    (0..90).for_each(|number| world.register("n", &format!("s{number}"), &long));
+    (0..90).for_each(|number| register(&mut world, number));
 
     let mut other = World { state: world.reloaded(), now: world.now };
     for world in [&mut world, &mut other] {
-        (90..105).for_each(|number| world.register("n", &format!("s{number}"), &long));
+        (90..105).for_each(|number| register(world, number));
     }
     assert!(world.state.timelines.records().eq(other.state.timelines.records()));
 

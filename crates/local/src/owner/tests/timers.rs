@@ -10,7 +10,7 @@ use super::{Rig, beat, deregister, register, settings, with_ttl};
 use crate::Settings;
 use crate::change::Change;
 use crate::check::{Status, Verdict};
-use crate::owner::Input;
+use crate::owner::{Input, Notice};
 
 impl Rig {
     fn idle(&mut self, seconds: u64) {
@@ -40,7 +40,8 @@ fn a_ttl_expires_on_time_and_a_registration_restarts_it() {
     assert_eq!((rig.listed(), &*rig.statuses["c"].status), ("web c=critical".into(), "critical"));
 
     rig.idle(100);
-    assert_eq!(rig.notices.len(), 1, "it expires once");
+    let is_expiry = |notice: &&Notice| matches!(notice, Notice::Status { has_missed_ttl: true, .. });
+    assert_eq!(rig.notices.iter().filter(is_expiry).count(), 1, "it expires once");
 }
 
 #[test]
