@@ -147,12 +147,18 @@ impl Api {
 
     /// The token of a request. Without one, a caller on another host may have to stay anonymous.
     fn token_of<'a>(&self, req: &'a http::Request) -> &'a str {
+        let caller = req.remote.map(|remote| remote.ip());
+        let is_kept_local = || self.settings.keeps_default_token_local && caller.is_some_and(|it| !it.is_loopback());
+
         match http::token(req) {
-            "" if self.agent.withholds_default_token(req.remote.map(|remote| remote.ip())) => {
-                state::acl::ANONYMOUS_SECRET
-            }
+            "" if is_kept_local() || self.agent.withholds_default_token(caller) => state::acl::ANONYMOUS_SECRET,
             token => token,
         }
+    }
+
+    /// A proxy on this host makes others look the same, so this must protect no secret.
+    fn is_on_this_host(&self, req: &http::Request) -> bool {
+        req.remote.is_none_or(|remote| remote.ip().is_loopback() || self.settings.own_ips.contains(&remote.ip()))
     }
 
     /// Compat: a request without a token uses the agent's default token, if it has one.

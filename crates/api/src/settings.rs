@@ -16,6 +16,10 @@ pub struct Settings {
     pub node_name: String,
     pub node_id: String,
     pub bind_addr: IpAddr,
+    /// In a managed cluster, this host's addresses at the agent's start.
+    pub own_ips: Vec<IpAddr>,
+    /// Only `cluster.https` opens the API to other hosts. The operator's own default token was not meant for them.
+    pub keeps_default_token_local: bool,
     pub bootstrap: bool,
     pub build_date: String,
     pub curule: Build,

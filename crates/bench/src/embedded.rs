@@ -109,6 +109,8 @@ fn api_settings(acls: bool) -> api::Settings {
         node_name: NODE.into(),
         node_id: NODE.into(),
         bind_addr: Ipv4Addr::LOCALHOST.into(),
+        own_ips: Vec::new(),
+        keeps_default_token_local: false,
         bootstrap: true,
         build_date: String::new(),
         curule: api::Build::default(),

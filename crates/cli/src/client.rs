@@ -24,10 +24,13 @@ use net::http_client::{Proxies, Proxy, Url};
 use net::{dial, tls};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode, utf8_percent_encode};
 use serde::de::DeserializeOwned;
+use state::member::OWNER_HEADER;
+use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
 use tokio::sync::Mutex;
 
 use crate::Environment;
 use crate::credentials::{Secret, is_rereadable, read_token, token, token_file};
+use crate::member::owners_token;
 
 /// The flags that say how to reach the agent.
 pub const CLIENT: &[Flag] = &[
@@ -88,6 +91,17 @@ const REDIRECTS_MAX: u32 = 10;
 enum Target {
     Tcp(String),
     Unix(PathBuf),
+    Within(Connector),
+}
+
+/// Opens a connection to the API of this process.
+#[derive(Clone)]
+pub struct Connector(pub Arc<dyn Fn() -> DuplexStream + Send + Sync>);
+
+impl fmt::Debug for Connector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Connector")
+    }
 }
 
 /// The agent's address, credentials, TLS settings and default parameters.
@@ -114,9 +128,9 @@ impl Settings {
         Settings::to(Target::Tcp(address.to_owned()), token)
     }
 
-    /// Like [`Settings::plain`], for a Unix socket.
-    pub fn unix(path: impl Into<PathBuf>, token: &str) -> Settings {
-        Settings::to(Target::Unix(path.into()), token)
+    /// Like [`Settings::plain`], for an agent that calls itself.
+    pub fn within(connector: Connector, token: &str) -> Settings {
+        Settings::to(Target::Within(connector), token)
     }
 
     fn to(target: Target, token: &str) -> Settings {
@@ -294,6 +308,7 @@ pub struct Request {
     body: Body,
     missing_is_fine: bool,
     unwell_is_fine: bool,
+    is_for_owner: bool,
 }
 
 impl Request {
@@ -307,6 +322,7 @@ impl Request {
             body,
             missing_is_fine: false,
             unwell_is_fine: false,
+            is_for_owner: false,
         }
     }
 
@@ -377,6 +393,12 @@ impl Request {
         self
     }
 
+    /// If a managed cluster's agent refuses it for lack of a token, it is repeated as the owner of the data directory.
+    pub fn or_as_owner(mut self) -> Request {
+        self.is_for_owner = true;
+        self
+    }
+
     /// Accepts 429 as a response: that is how autopilot reports that the cluster is not healthy.
     pub fn or_unhealthy(mut self) -> Request {
         self.unwell_is_fine = true;
@@ -401,6 +423,11 @@ impl Answer {
     /// `X-Consul-Index`, 0 when absent.
     pub fn index(&self) -> u64 {
         index(&self.headers)
+    }
+
+    /// Whether the agent has left something out for lack of a permission.
+    pub fn is_filtered(&self) -> bool {
+        self.headers.get("x-consul-results-filtered-by-acls").is_some_and(|value| value == "true")
     }
 
     /// Whether a conditional write succeeded.
@@ -485,6 +512,25 @@ impl Client {
         Client { settings: Arc::new(Settings { token, ..Settings::clone(&self.settings) }), ..self.clone() }
     }
 
+    /// A client with the owner's token, if a refusal names a data directory whose agent has this client's address.
+    fn for_owner(&self, refusal: &HeaderMap) -> Option<Client> {
+        let settings = &self.settings;
+        let address = match &settings.target {
+            // Another program may listen at the other address of that name.
+            Target::Tcp(host) => {
+                host.strip_prefix("localhost:").map_or(host.clone(), |port| format!("127.0.0.1:{port}"))
+            }
+            Target::Unix(path) => std::path::absolute(path).ok()?.to_str()?.to_owned(),
+            Target::Within(_) => return None,
+        };
+        let token = Some(Secret(owners_token(refusal.get(OWNER_HEADER)?, &address)?.expose().to_owned()));
+
+        let is_plain_tcp = !settings.encrypted && matches!(settings.target, Target::Tcp(_));
+        let target = if is_plain_tcp { Target::Tcp(address) } else { settings.target.clone() };
+        let settings = Arc::new(Settings { target, token, ..Settings::clone(settings) });
+        Some(Client { settings, tls: self.tls.clone(), proxy: None, idle: Arc::default() })
+    }
+
     /// A client with the token that is now in the token file. `None` if the file has no other token.
     pub(crate) fn with_renewed_token(&self) -> Option<Client> {
         let file = self.settings.token_file.as_deref().filter(|file| is_rereadable(file))?;
@@ -537,6 +583,7 @@ impl Client {
             };
             let can_repeat = stream.is_none();
             let mut redirects = 0;
+            let mut owner: Option<Client> = None;
             loop {
                 let scheme = if self.settings.encrypted { "https" } else { "http" };
                 let verb = format!("{}{}", &method.as_str()[..1], method.as_str()[1..].to_ascii_lowercase());
@@ -544,9 +591,10 @@ impl Client {
                 let body = stream
                     .take()
                     .unwrap_or_else(|| Full::new(whole.clone()).map_err(|never| match never {}).boxed_unsync());
-                let built = self.build(method.clone(), &path, request.content_type, body);
+                let client = owner.as_ref().unwrap_or(self);
+                let built = client.build(method.clone(), &path, request.content_type, body);
                 let built = built.map_err(|error| Failure::Transport(format!("{subject}: {error}")))?;
-                let exchanged = self.exchange(built).await;
+                let exchanged = client.exchange(built).await;
                 let (response, sender) = exchanged.map_err(|text| Failure::Transport(format!("{subject}: {text}")))?;
                 let status = response.status();
                 let is_fine = status == StatusCode::OK
@@ -561,6 +609,11 @@ impl Client {
                     }
                     path = elsewhere;
                     redirects += 1;
+                    continue;
+                }
+                let may_be_owner = request.is_for_owner && can_repeat && client.settings.token.is_none();
+                if may_be_owner && let Some(client) = self.for_owner(response.headers()) {
+                    owner = Some(client);
                     continue;
                 }
                 let body = Limited::new(response.into_body(), ERROR_BYTES_MAX).collect().await;
@@ -614,7 +667,7 @@ impl Client {
     fn host(&self) -> &str {
         match &self.settings.target {
             Target::Tcp(host) => host,
-            Target::Unix(_) => "localhost",
+            Target::Unix(_) | Target::Within(_) => "localhost",
         }
     }
 
@@ -683,6 +736,7 @@ impl Client {
 
     async fn connect(&self) -> Result<Sender, String> {
         let stream = match &self.settings.target {
+            Target::Within(Connector(open)) => return begin_http(open()).await,
             Target::Unix(path) => dial::unix(path).await.map_err(|error| error.to_string())?,
             Target::Tcp(host) => {
                 let port = if self.settings.encrypted { 443 } else { 80 };
@@ -711,11 +765,14 @@ impl Client {
                 })?
             }
         };
-        let (sender, connection) =
-            http1::handshake(TokioIo::new(stream)).await.map_err(|error| connection_text(&error))?;
-        tokio::spawn(connection);
-        Ok(sender)
+        begin_http(stream).await
     }
+}
+
+async fn begin_http(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> Result<Sender, String> {
+    let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|error| connection_text(&error))?;
+    tokio::spawn(connection);
+    Ok(sender)
 }
 
 /// Compat: Consul reports a CA file or directory without a certificate as a failure to load it.

@@ -24,7 +24,7 @@ mod intention;
 mod keygen;
 mod kv;
 pub mod lock;
-mod member;
+pub mod member;
 mod operator;
 mod peering;
 pub mod snapshot;

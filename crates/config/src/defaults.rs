@@ -87,7 +87,6 @@ const GENERAL: &[(&str, Default)] = &[
     ("performance.enable_xds_load_balancing", Bool(true)),
     ("ports.dns", Integer(8600)),
     ("ports.http", Integer(8500)),
-    ("ports.https", Integer(-1)),
     ("ports.grpc", Integer(-1)),
     ("ports.serf_lan", Integer(8301)),
     ("ports.serf_wan", Integer(8302)),

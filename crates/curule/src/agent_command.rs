@@ -101,9 +101,7 @@ impl Prepared {
             .map_err(|error| format!("Failed to setup logging: {error}"))?;
         let files = files.with_identities(&runtime);
         let identities = Identities::load(&runtime)?;
-        let fresh_id = if runtime.disable_host_node_id { node_id::random } else { node_id::of_host };
-        let node_id = node_id::determine(&runtime.node_id, settings::data_dir(&runtime).as_deref(), fresh_id)
-            .map_err(|error| format!("failed to setup node ID: {error}"))?;
+        let node_id = node_id::of_agent(&runtime)?;
         let telemetry = Telemetry::install(settings::telemetry(&runtime));
         telemetry.declare(runtime.server);
         Ok(Prepared { arguments, runtime, warnings, node_id, identities, started, files, logbook, telemetry })
@@ -187,10 +185,14 @@ struct Running {
 
 impl Running {
     async fn start(prepared: Prepared, orders: &Orders, inherited: Inherited) -> Result<Self, String> {
-        let Prepared { arguments, mut runtime, node_id, mut identities, started, files, logbook, telemetry, .. } =
-            prepared;
+        let Prepared {
+            arguments, mut runtime, mut node_id, mut identities, started, files, logbook, telemetry, ..
+        } = prepared;
         let pid_file = PidFile::create(&runtime.pid_file)?;
         let data_lock = settings::data_dir(&runtime).filter(|_| !runtime.server).and_then(|dir| data_lock::take(&dir));
+        if runtime.is_managed() && Box::pin(member::drop_copied_identity(&runtime)).await? {
+            node_id = node_id::of_agent(&runtime)?;
+        }
         if runtime.is_enrolled() || runtime.is_managed() {
             identities.enroll(&runtime, &node_id).await?;
             runtime = load_again(&arguments, &identities)?.runtime;
@@ -232,8 +234,9 @@ impl Running {
         // A copy, because requests take the lock while sockets are still being opened and files are read.
         let in_use = runtime.lock().clone();
         let listeners = Listeners::open(&in_use, &api, identities.https.as_ref(), &dns, inherited)?;
+        member::offer_access(&in_use, role.agent(), &listeners.https, &identities.managed_https).await;
         role.agent().start_checks();
-        let watches = watches.start();
+        let watches = watches.start(&api);
         tracing::info!(target: "agent", "Consul agent running!");
         let monitoring = Monitoring::start(role.agent(), &in_use, &telemetry, &identities);
         let mut systemd = Systemd::of_environment();
@@ -408,7 +411,7 @@ impl Running {
         }
         *self.runtime.lock() = runtime;
         tracing::info!("configuration reloaded");
-        self.watches = watches.start();
+        self.watches = watches.start(&self.api);
         Ok(())
     }
 }

@@ -30,7 +30,9 @@ pub(crate) fn text(runtime: &Runtime, node_id: &str) -> String {
                 client.join(" "),
                 port(ports.http),
                 // Without a certificate nothing listens there.
-                port(ports.https.filter(|_| runtime.tls.https.identity.is_some() || runtime.is_enrolled())),
+                port(ports.https.filter(|_| runtime.tls.https.identity.is_some()
+                    || runtime.is_enrolled()
+                    || runtime.has_managed_https())),
                 port(grpc.plaintext),
                 port(grpc.tls),
                 port(ports.dns)

@@ -16,8 +16,10 @@ use platform::Feature;
 
 use crate::settings;
 
-/// The certificates for HTTPS, if there are any.
-pub(crate) fn https(runtime: &Runtime, part: &Part) -> Result<Option<Acceptor>, String> {
+/// The certificates for HTTPS, if there are any. `managed` is the one for `cluster.https`.
+pub(crate) fn https(runtime: &Runtime, part: &Part, managed: &IssuedIdentity) -> Result<Option<Acceptor>, String> {
+    let issued = Part::Client { identity: managed.clone(), authorities: String::new() };
+    let part = if runtime.has_managed_https() { &issued } else { part };
     acceptor("https", &runtime.tls.https, settings::https(runtime), part)
 }
 
@@ -74,7 +76,7 @@ pub(crate) fn faults(runtime: &Runtime) -> Vec<String> {
     let log = log_file(&runtime.logging.file);
     let faults = [
         require_features(runtime),
-        https(runtime, &Part::None).map(drop),
+        https(runtime, &Part::None, &IssuedIdentity::default()).map(drop),
         internal_rpc(runtime, &if runtime.is_managed() { Part::Member(Default::default()) } else { Part::None })
             .map(drop),
         grpc(runtime, &Part::None).map(drop),

@@ -16,6 +16,8 @@ use crate::{enrollment, files, member};
 pub(crate) struct Identities {
     /// `None` without a certificate.
     pub https: Option<Acceptor>,
+    /// The certificate of `https` with `cluster.https`. The server renews it.
+    pub managed_https: IssuedIdentity,
     pub grpc: Acceptors,
     /// The certificate of `grpc.for_peers`. The server renews it.
     pub shown_to_peers: IssuedIdentity,
@@ -38,10 +40,12 @@ impl Identities {
             Part::None
         };
         let shown_to_peers = IssuedIdentity::default();
+        let managed_https = IssuedIdentity::default();
         Ok(Identities {
             enrollment: None,
             member: None,
-            https: files::https(runtime, &part)?,
+            https: files::https(runtime, &part, &managed_https)?,
+            managed_https,
             internal_rpc: files::internal_rpc(runtime, &part)?,
             grpc: Acceptors {
                 configured: files::grpc(runtime, &part)?,
@@ -76,7 +80,7 @@ impl Identities {
         }
         let internal_rpc = files::internal_rpc(runtime, &part)?;
         for (current, new) in [
-            (&self.https, files::https(runtime, &part)?),
+            (&self.https, files::https(runtime, &part, &self.managed_https)?),
             (&self.grpc.configured, files::grpc(runtime, &part)?),
             (&self.grpc.for_peers, files::for_peers(runtime, &self.shown_to_peers)?),
         ] {

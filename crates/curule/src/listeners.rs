@@ -27,6 +27,8 @@ pub(crate) struct Listeners {
     serving: Vec<JoinHandle<()>>,
     stop_http: watch::Sender<bool>,
     stop_dns: CancellationToken,
+    /// Where HTTPS listens.
+    pub https: Vec<SocketAddr>,
     /// The current DNS settings; a reload replaces them.
     pub dns_settings: Arc<ArcSwap<dns::Settings>>,
 }
@@ -44,6 +46,7 @@ impl Listeners {
             serving: Vec::new(),
             stop_http: watch::Sender::new(false),
             stop_dns: CancellationToken::new(),
+            https: Vec::new(),
             dns_settings: Arc::clone(&dns.settings),
         };
         // Scripts wait for the HTTP port, and then expect DNS to answer.
@@ -80,12 +83,21 @@ impl Listeners {
         https: Option<&Acceptor>,
         inherited: &mut Inherited,
     ) -> Result<(), String> {
+        // The operator has not chosen this port, and may run several servers on one address.
+        let is_optional = !runtime.merged.has("ports.https") && !runtime.merged.has("addresses.https");
+
         for listen in &runtime.addresses.https {
             let (Some(acceptor), Listen::Socket(address)) = (https, listen) else {
                 tracing::warn!(target: "agent", "ports.https is set but no certificate is configured; HTTPS is off");
                 break;
             };
-            self.open_tcp(api, *address, Some(acceptor.clone()), inherited)?;
+            match self.open_tcp(api, *address, Some(acceptor.clone()), inherited) {
+                Ok(()) => self.https.push(*address),
+                Err(error) if is_optional => {
+                    tracing::warn!(target: "agent", error, "HTTPS is off at this address; set ports.https")
+                }
+                Err(error) => return Err(error),
+            }
         }
         Ok(())
     }

@@ -6,10 +6,17 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
+use config::Runtime;
 use sha2::{Digest as _, Sha512};
 
 /// Length of a UUID in its usual form, the only one that is accepted.
 const UUID_CHARS: usize = 36;
+
+pub(crate) fn of_agent(runtime: &Runtime) -> Result<String, String> {
+    let fresh = if runtime.disable_host_node_id { random } else { of_host };
+    determine(&runtime.node_id, crate::settings::data_dir(runtime).as_deref(), fresh)
+        .map_err(|error| format!("failed to setup node ID: {error}"))
+}
 
 /// The configured ID, else the one in the file, else one from `fresh`. The file is updated.
 pub(crate) fn determine(configured: &str, data_dir: Option<&Path>, fresh: fn() -> String) -> io::Result<String> {

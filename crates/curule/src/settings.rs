@@ -450,6 +450,8 @@ pub(crate) fn api(runtime: &Runtime, node_id: &str, started: SystemTime, grpc_po
         node_name: runtime.node_name.clone(),
         node_id: node_id.to_owned(),
         bind_addr: runtime.addresses.bind,
+        own_ips: crate::member::own_ips(runtime),
+        keeps_default_token_local: crate::member::keeps_default_token_local(runtime),
         bootstrap: runtime.bootstrap,
         version: COMPATIBLE_VERSION.to_owned(),
         build_date: BUILD_DATE.to_owned(),

@@ -230,6 +230,28 @@ pub struct Members {
     pub overdue_names: Vec<String>,
     /// The groups whose last invitation ends soon, and when.
     pub ending_groups: std::collections::BTreeMap<String, i64>,
+    pub stalled_groups: Vec<StalledGroup>,
+    /// Those of the last minutes, the newest first.
+    pub refused_joins: Vec<RefusedJoin>,
+}
+
+/// A group whose invitation is used up, or names no server that is left.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct StalledGroup {
+    pub group: String,
+    pub invitation: String,
+    pub is_used_up: bool,
+}
+
+/// A text is empty if it is not known, or if the caller may not read it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct RefusedJoin {
+    pub node: String,
+    pub invitation: String,
+    pub group: String,
+    pub reason: String,
 }
 
 /// The agents that gossip, but cannot bring the catalog up to date.

@@ -88,6 +88,8 @@ pub const ALL: &[&Kind] = &[
     &SERVER_LEFT_OUT,
     &RENEWAL_OVERDUE,
     &INVITATION_ENDING,
+    &GROUP_CANNOT_GROW,
+    &JOINS_REFUSED,
     &CLIENTS_OFF,
     &VERSIONS_DIFFER,
     &FEATURE_LEVEL_HELD,
@@ -579,8 +581,28 @@ pub(crate) const INVITATION_ENDING: Kind = Kind {
     severity: Warning,
     summary: "The invitation of a group ends",
     remedy: "Make a new one with `curule cluster invite -group`, and put it into the image. If the group is to get no \
-             more hosts, revoke the old one.",
+             more hosts, revoke the old one. `curule cluster expel -group` ends a group for good.",
     manual: "docs/cluster/members.md#autoscaling",
+    is_logged_elsewhere: false,
+};
+
+pub(crate) const GROUP_CANNOT_GROW: Kind = Kind {
+    code: "group_cannot_grow",
+    severity: Warning,
+    summary: "No host can join a group",
+    remedy: "Make a new invitation with `curule cluster invite -group`, and put it into the image. With -uses=0 it is never \
+             used up, and with a DNS name in -addr it outlives the servers. If the group is complete, revoke the old one.",
+    manual: "docs/cluster/members.md#autoscaling",
+    is_logged_elsewhere: false,
+};
+
+pub(crate) const JOINS_REFUSED: Kind = Kind {
+    code: "joins_refused",
+    severity: Warning,
+    summary: "Hosts were refused when they tried to join",
+    remedy: "Give them an invitation that fits, or stop them. The finding ends when they have joined, or ten minutes after \
+             their last attempt.",
+    manual: "docs/cluster/members.md#invitations",
     is_logged_elsewhere: false,
 };
 

@@ -313,6 +313,8 @@ fn external_checks_without_an_agent_are_reported() {
 fn renewals_and_the_invitations_of_groups_are_watched() {
     check("renewal_overdue", |facts| leader(facts).members.overdue = 1);
     check("invitation_ending", |facts| leader(facts).members.ending_groups.extend([("web".to_owned(), 1)]));
+    check("group_cannot_grow", |facts| leader(facts).members.stalled_groups.push(Default::default()));
+    check("joins_refused", |facts| leader(facts).members.refused_joins.push(Default::default()));
     check("renewal_failed@c1", |facts| facts.client.as_mut().unwrap().process.renewal_fault = "no route".into());
 }
 

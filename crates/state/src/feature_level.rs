@@ -187,7 +187,7 @@ impl Command {
             | Command::SystemMetadata(_)
             | Command::FeatureGate(_) => Level::MESH,
             Command::Peering(_) | Command::FederationState(_) => Level::PEERING,
-            Command::Member(_) => Level::MEMBERS,
+            Command::Member(command) => command.level(),
             Command::FeatureLevel(level) => *level,
         }
     }

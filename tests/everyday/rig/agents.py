@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from harness.processes import Process
+from harness.processes import Process, Words
 from rig.hosts import Host
 from rig.waiting import wait_for
 
@@ -28,7 +28,10 @@ class Refused(OSError):
 
 
 class Agent:
-    def __init__(self, host: Host, binary: Path, settings: Mapping[str, object], token: str) -> None:
+    def __init__(
+        self, host: Host, binary: Path, settings: Mapping[str, object], token: str, set_up: Words = ()
+    ) -> None:
+        """`set_up` is a command that runs before the first start."""
         self.host = host
         self.binary = binary
         self.token = token
@@ -36,6 +39,8 @@ class Agent:
 
         basics = {"node_name": host.name, "data_dir": str(self.data), "disable_update_check": True}
         host.write("etc/agent.json", json.dumps({**basics, **settings}))
+        if set_up:
+            self.command(*set_up)
         self.start()
 
     def start(self) -> None:

@@ -18,6 +18,8 @@ class Site:
         # For all agents that start from now on.
         self.settings: Mapping[str, object] = {}
         self.token = ""
+        self._is_managed = False
+        self._group_invitation = ""
         self._hosts: list[Host] = []
 
         # All files are in memory, so that other users of the disk delay nothing.
@@ -37,6 +39,31 @@ class Site:
 
         for server in self.servers:
             server.wait_until_joined()
+
+    def start_managed(self) -> None:
+        """One server from `cluster init`. Consul has no such command, and gets a server without ACLs."""
+        if self.is_consul:
+            return self.start_servers(1)
+
+        host = self.host("server-1")
+        server = Agent(host, self.binary, {}, "", ["cluster", "init", "-config-dir=etc", "-token-out=admin.token"])
+        self.token = server.token = (host.folder / "admin.token").read_text().strip()
+        self.servers.append(server)
+        server.wait_until_joined()
+
+        self._is_managed = True
+        self._group_invitation = self._invite(Group="web", Services=["web"], Uses=0, ForgetAfter="24h")
+
+    def group_host(self, name: str) -> Agent:
+        """A host from the image of an autoscaling group. In a managed cluster, the test uses no token there."""
+        if not self._is_managed:
+            return self.client(name)
+
+        host = self.host(name)
+        invitation = host.write("invitation", self._group_invitation)
+        agent = Agent(host, self.binary, {"cluster": {"invitation_file": str(invitation)}}, "")
+        agent.wait_until_joined()
+        return agent
 
     def add_server(self, name: str, **settings: object) -> Agent:
         self.servers.append(self._agent(name, {"server": True, **settings}))
@@ -59,7 +86,15 @@ class Site:
         for host in self._hosts:
             shutil.copytree(host.folder, target / host.folder.name, ignore=shutil.ignore_patterns("data", ".*"))
 
+    def _invite(self, **terms: object) -> str:
+        invitation: str = self.servers[0].ask("POST", "/v1/operator/cluster/invite", terms)["Invitation"]
+        return invitation
+
     def _agent(self, name: str, settings: Mapping[str, object]) -> Agent:
+        if self._is_managed:
+            words = ["cluster", "join", "-config-dir=etc", self._invite(Server=bool(settings.get("server")))]
+            return Agent(self.host(name), self.binary, {**self.settings, **settings}, self.token, words)
+
         # A failed attempt to join would cost 30 s.
         if self.servers:
             wait_for("the first server", lambda: self.servers[0].get("/v1/agent/members"))

@@ -8,6 +8,7 @@ from scenarios import (
     discovery,
     hosts,
     main_job,
+    managed,
     resolvers,
     servers,
     stops,
@@ -28,6 +29,7 @@ MODULES = (
     tokens,
     hosts,
     servers,
+    managed,
 )
 
 SCENARIOS = {scenario.name: scenario for module in MODULES for scenario in module.SCENARIOS}

@@ -17,6 +17,7 @@ use local::Source;
 use local::owner::Input;
 use local::sync::{Action, Call, Listing, Outcome, Token};
 use server::{ReadMode, ReadOptions, Registration};
+use state::Command;
 use state::catalog::{CatalogNodeServiceList, NodeQuery};
 use state::health::HealthNodeChecks;
 use state::txn::TxnResponse;
@@ -120,6 +121,8 @@ pub(crate) async fn write(agent: Agent, call: Call) -> Input {
     let cluster = agent.cluster().clone().urgent();
     let stamp = Some(Stamp { writer: agent.shared.stamp_writer, epoch });
     let send = async |command, token| cluster.write_stamped(command, stamp, &agent.acting_as(&token)?).await;
+    let second_token =
+        second_token.or_else(|| (agent.is_managed() && is_own_node_check(&command, &token)).then_some(Token::Agent));
     let second = second_token.map(|token| (command.clone(), token));
     let written = match (send(command, token).await, second) {
         (Err(error), Some((command, token))) if outcome_of(&error) == Outcome::Denied => send(command, token).await,
@@ -145,6 +148,15 @@ pub(crate) async fn write(agent: Agent, call: Call) -> Input {
         }
     };
     Input::Written { number, outcome }
+}
+
+/// A check of the node that has no token comes from the configuration or from the owner. A member's default token may not
+/// write it.
+fn is_own_node_check(command: &Command, token: &Token) -> bool {
+    let Command::Register(request) = command else { return false };
+    let is_of_node = request.service.is_none() && request.checks.iter().all(|check| check.service_id.is_empty());
+
+    is_of_node && matches!(token, Token::Fallback(_))
 }
 
 fn outcome_of(error: &Error) -> Outcome {

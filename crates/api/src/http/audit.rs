@@ -67,7 +67,9 @@ impl<'a> Audited<'a> {
         req: &mut Request,
     ) -> Result<Reply, Failure> {
         let token = api.secret(api.token_of(req));
-        let caller = if route.facts.is_heartbeat {
+        let caller = if let Some(owner) = super::owners_rights(api, req) {
+            Ok(owner)
+        } else if route.facts.is_heartbeat {
             api.agent.prompt_authorizer(&token).await
         } else {
             api.agent.authorizer(&token).await

@@ -52,6 +52,8 @@ pub struct Facts {
     pub(super) is_monitoring: bool,
     /// The token that has registered a check may report it without servers. A long wait would let the TTL run out.
     pub(super) is_heartbeat: bool,
+    /// In a managed cluster, the owner of the data directory may use it.
+    pub(super) is_for_owner: bool,
     /// It fails while ACLs are disabled.
     pub(super) needs_acls: bool,
     /// `discovery_max_stale` applies.
@@ -80,6 +82,7 @@ impl Facts {
         write_params: WriteParams::Added(&[]),
         is_monitoring: false,
         is_heartbeat: false,
+        is_for_owner: false,
         needs_acls: false,
         is_discovery: false,
         shows_mode: false,
@@ -128,6 +131,11 @@ impl Facts {
     #[must_use]
     pub const fn for_monitoring(self) -> Self {
         Facts { is_monitoring: true, ..self }
+    }
+
+    #[must_use]
+    pub const fn for_owner(self) -> Self {
+        Facts { is_for_owner: true, ..self }
     }
 
     #[must_use]

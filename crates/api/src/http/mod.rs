@@ -19,6 +19,7 @@ mod http2;
 mod http2_fallback;
 mod log;
 mod options;
+mod owner;
 mod pace;
 mod path;
 mod read;
@@ -49,6 +50,7 @@ pub use self::head::Head;
 pub use self::http1::{Connection, Limits, Service, Transport};
 use self::log::Logged;
 pub use self::options::{Options, asked_datacenter, elsewhere, read_options, token};
+pub use self::owner::owners_rights;
 pub use self::path::{cleaned, is_printable};
 pub use self::read::{BodyMeta, FILTERED, Rendered, X_CACHE, failed, serve_query, set_cache, set_meta, set_txn_meta};
 pub use self::reply::{Body, JSON, PLAIN, Reply};
@@ -240,16 +242,17 @@ async fn dispatch(api: &Api, route: &Route, req: &mut Request) -> Result<Reply, 
     loop {
         let (failure, token) = match (authorize_and_handle(api, route, req).await, replaceable.take()) {
             (Err(failure), Some(token)) if failure.is_unknown_token => (failure, token),
-            (result, _) => return result.map_err(|failure| explained(api, failure)),
+            (result, _) => return result.map_err(|failure| owner::advise(api, req, explained(api, failure))),
         };
         // Boxed, so that parked queries do not keep room for it.
         match Box::pin(api.agent.await_new_default_token(&token)).await {
             NewToken::InUse if req.is_unread() => req.attempt = Attempt::Second,
             // A program may take 403 as final.
             NewToken::Late => {
-                return Err(explained(api, Failure::internal("this host still waits for its new default token")));
+                let failure = Failure::internal("this host still waits for its new default token");
+                return Err(owner::advise(api, req, explained(api, failure)));
             }
-            NewToken::InUse | NewToken::Never => return Err(explained(api, failure)),
+            NewToken::InUse | NewToken::Never => return Err(owner::advise(api, req, explained(api, failure))),
         }
     }
 }
@@ -266,6 +269,10 @@ async fn authorize_and_handle(api: &Api, route: &Route, req: &mut Request) -> Re
         // The other datacenter authorizes the token.
         let caller = api.resolve_for(datacenter, api.token_of(req));
         return (route.handler)(api, req, &caller).await;
+    }
+    if let Some(may) = owners_rights(api, req) {
+        // The token ends with this process, so no registration may keep it.
+        return (route.handler)(api, req, &Caller { token: String::new(), may, elsewhere: None }).await;
     }
     let caller = match api.resolve(api.token_of(req), route.decides()).await {
         // Compat: a token error on a read gets the same headers as any other failed read.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use agent::trust::member::UNSAVED_TAG;
-use cluster::features::member::{ClusterStatus, Expel, Invite, Revoke, Rotate};
+use cluster::features::member::{ClusterStatus, Expel, Invite, Permit, Retire, Revoke, Rotate};
 use serde::de::DeserializeOwned;
 
 use crate::Api;
@@ -43,6 +43,27 @@ pub fn routes() -> Vec<Route> {
             guard: Guard::Executed,
             facts: STRICT,
             handler: |api, req, caller| Box::pin(expel(api, req, caller)),
+        },
+        Route {
+            pattern: "/v1/operator/cluster/retire",
+            methods: &["POST"],
+            guard: Guard::Executed,
+            facts: STRICT,
+            handler: |api, req, caller| Box::pin(retire(api, req, caller)),
+        },
+        Route {
+            pattern: "/v1/operator/cluster/permissions",
+            methods: &["POST"],
+            guard: Guard::Executed,
+            facts: STRICT,
+            handler: |api, req, caller| Box::pin(permit(api, req, caller)),
+        },
+        Route {
+            pattern: "/v1/operator/cluster/https",
+            methods: &["GET"],
+            guard: Guard::Open("each TLS handshake shows the same"),
+            facts: Facts::AGENT,
+            handler: |api, _, _| Box::pin(async { Ok(Reply::json(&api.agent.https_offer()?)) }),
         },
         Route {
             pattern: "/v1/operator/cluster/rotate",
@@ -92,6 +113,19 @@ async fn expel(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, F
     let mut expelled = caller.cluster(api).run(&Expel { gossiped_id, ..request }, &caller.may).await?;
     expelled.own_agent = caller.elsewhere.is_none() && expelled.nodes.contains(&api.settings.node_name);
     Ok(Reply::json(&expelled))
+}
+
+async fn retire(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
+    let request: Retire = body(req).await?;
+
+    let mut retired = caller.cluster(api).run(&request, &caller.may).await?;
+    retired.own_agent = caller.elsewhere.is_none() && retired.nodes.contains(&api.settings.node_name);
+    Ok(Reply::json(&retired))
+}
+
+async fn permit(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
+    let request: Permit = body(req).await?;
+    Ok(Reply::json(&caller.cluster(api).run(&request, &caller.may).await?))
 }
 
 async fn rotate(api: &Api, caller: &Caller) -> Result<Reply, Failure> {

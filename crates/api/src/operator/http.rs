@@ -86,8 +86,8 @@ pub fn routes() -> Vec<Route> {
             pattern: "/v1/operator/doctor",
             methods: &["GET"],
             guard: Guard::Bearer("the handler resolves it with a time limit, because servers may hang"),
-            facts: Facts::PLAIN.for_monitoring(),
-            handler: |api, _req, caller| Box::pin(doctor(api, caller)),
+            facts: Facts::PLAIN.for_monitoring().for_owner(),
+            handler: |api, req, caller| Box::pin(doctor(api, req, caller)),
         },
         Route {
             pattern: "/v1/operator/kv-mirrors",
@@ -402,9 +402,10 @@ async fn autopilot_state(api: &Api, req: &mut Request, caller: &Caller) -> Resul
 }
 
 /// The status is 200 whatever the report says. A Curule extension.
-async fn doctor(api: &Api, caller: &Caller) -> Result<Reply, Failure> {
+async fn doctor(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
     let report = match &caller.elsewhere {
         Some(datacenter) => Agent::doctor_in(datacenter, &caller.may).await?,
+        None if crate::http::owners_rights(api, req).is_some() => api.agent.doctor_for_owner(&caller.may).await,
         None => api.agent.doctor(&caller.may.secret().cloned().unwrap_or_default()).await?,
     };
     Ok(Reply::json(&report))

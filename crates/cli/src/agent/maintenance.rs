@@ -71,7 +71,7 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
         (Path::to("/v1/agent/service/maintenance/", &service), "service", of)
     };
     let (doing, done) = if enable { ("enabling", "enabled") } else { ("disabling", "disabled") };
-    let mut request = Request::put(path).with("enable", if enable { "true" } else { "false" });
+    let mut request = Request::put(path).or_as_owner().with("enable", if enable { "true" } else { "false" });
     if enable {
         request = request.with("reason", reason);
     }

@@ -55,6 +55,9 @@ pub(crate) const COMMANDS: &[Command] = &[
 fn info(invocation: &mut Invocation<'_>) -> Exit {
     const ERROR_PREFIX: &str = "Error querying agent";
     let answer = invocation.ask(Request::get("/v1/agent/self"), ERROR_PREFIX)?;
+    if answer.is_filtered() {
+        return Err(format!("{ERROR_PREFIX}: Permission denied: the token lacks agent:read").into());
+    }
     let itself: BTreeMap<String, Value> =
         serde_json::from_slice(&answer.body).map_err(|error| format!("{ERROR_PREFIX}: {error}"))?;
     let Some(Value::Object(stats)) = itself.get("Stats") else {
@@ -87,13 +90,13 @@ fn leave(invocation: &mut Invocation<'_>) -> Exit {
         invocation.io.say(help);
         return Ok(1);
     }
-    invocation.ask(Request::put("/v1/agent/leave"), "Error leaving")?;
+    invocation.ask(Request::put("/v1/agent/leave").or_as_owner(), "Error leaving")?;
     invocation.io.say("Graceful leave complete");
     Ok(0)
 }
 
 fn reload(invocation: &mut Invocation<'_>) -> Exit {
-    invocation.ask(Request::put("/v1/agent/reload"), "Error reloading")?;
+    invocation.ask(Request::put("/v1/agent/reload").or_as_owner(), "Error reloading")?;
     invocation.io.say("Configuration reload triggered");
     Ok(0)
 }

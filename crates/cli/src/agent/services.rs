@@ -129,7 +129,7 @@ fn deregister(invocation: &mut Invocation<'_>) -> Exit {
         if is_external {
             external::deregister(invocation, id)?;
         } else {
-            let request = Request::put(Path::to("/v1/agent/service/deregister/", id));
+            let request = Request::put(Path::to("/v1/agent/service/deregister/", id)).or_as_owner();
             invocation.ask(request.with_if(anywhere, "anywhere").with_some("node", &node), &words)?;
         }
         invocation.io.say(format_args!("Deregistered service: {id}"));

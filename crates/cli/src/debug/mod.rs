@@ -97,6 +97,9 @@ impl Plan {
             return Err(format!("duration ({duration}) must be longer than interval ({interval})"));
         }
         let agent = invocation.attempt(Request::get("/v1/agent/self")).map_err(|complaint| complaint.text)?;
+        if agent.as_ref().is_ok_and(|answer| answer.is_filtered()) {
+            return Err("error querying target agent: Permission denied: the token lacks agent:read".to_owned());
+        }
         let agent: Value = agent
             .and_then(|answer| answer.json())
             .map_err(|error| format!("error querying target agent: {error}. verify connectivity and agent address"))?;

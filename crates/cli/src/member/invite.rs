@@ -1,13 +1,16 @@
 //! `cluster invite`: makes, lists and revokes invitations.
 
+use std::time::Instant;
+
 use go::flags::{Flag, Kind};
-use serde::Deserialize;
-use state::member::{InvitationStatus, Terms};
+use serde::{Deserialize, Serialize};
+use state::member::{InvitationStatus, Permissions, Terms};
 
 use super::status::fetch;
+use super::{FORMAT, TRY_AGAIN, ask, json, pause, post, say_json, wants_json};
 use crate::client::{CLIENT, Path, Request};
 use crate::text::{seconds, table};
-use crate::{Command, Exit, Invocation};
+use crate::{Command, CommandError, Exit, Invocation};
 
 const TERMS: &[Flag] = &[
     Flag::new("server", Kind::Bool, "The host becomes a server."),
@@ -22,13 +25,14 @@ const TERMS: &[Flag] = &[
     Flag::new(
         "replace",
         Kind::Bool,
-        "The host may take the name of this node, or of one in the group, if that is off.",
+        "The host may take the name of this node, if that is off. Groups always allow it.",
     ),
     Flag::new(
         "addr",
         Kind::List,
         "Where the host finds a server's RPC port, written as for retry_join. Can be repeated.",
     ),
+    Flag::new("wait", Kind::Duration, "How long to try again while the agent or the leader does not answer."),
     Flag::new("auth-method", Kind::Text, "Not supported yet."),
 ];
 const OTHERS: &[Flag] = &[
@@ -42,15 +46,17 @@ pub(super) const INVITE: Command = Command {
     shape: "[options]",
     about: "Prints an invitation for `cluster join`. Keep it secret until it is used. It needs acl:write\nand \
             operator:write.",
-    flags: &[TERMS, OTHERS, CLIENT],
+    flags: &[TERMS, OTHERS, &[FORMAT], CLIENT],
     run: Some(run),
 };
 
-#[derive(Deserialize)]
+#[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Invited {
     invitation: String,
     status: InvitationStatus,
+    #[serde(default)]
+    loses: Permissions,
 }
 
 fn run(invocation: &mut Invocation<'_>) -> Exit {
@@ -63,15 +69,28 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
         return Err("-auth-method is not supported yet".into());
     }
 
+    let is_json = wants_json(invocation)?;
     match invocation.parsed.given("revoke").map(str::to_owned) {
-        Some(id) => revoke(invocation, &id),
-        None if invocation.parsed.bool("list") => list(invocation),
-        None => invite(invocation),
+        Some(id) => revoke(invocation, &id, is_json),
+        None if invocation.parsed.bool("list") => list(invocation, is_json),
+        None => invite(invocation, is_json),
     }
 }
 
-fn invite(invocation: &mut Invocation<'_>) -> Exit {
-    const WORDS: &str = "Error making the invitation";
+/// An attempt whose answer is lost leaves an invitation that nobody has.
+fn request(invocation: &mut Invocation<'_>, terms: &Terms) -> Result<Invited, CommandError> {
+    let wait = invocation.duration("wait").to_std();
+    let started = Instant::now();
+
+    loop {
+        match post(invocation, "/v1/operator/cluster/invite", terms, "Error making the invitation") {
+            Err(error) if error.code == TRY_AGAIN && started.elapsed() < wait => pause(invocation)?,
+            result => return result,
+        }
+    }
+}
+
+fn invite(invocation: &mut Invocation<'_>, is_json: bool) -> Exit {
     let parsed = &invocation.parsed;
     let terms = Terms {
         server: parsed.bool("server"),
@@ -86,17 +105,27 @@ fn invite(invocation: &mut Invocation<'_>) -> Exit {
         replace: parsed.bool("replace"),
         addresses: parsed.list("addr"),
     };
-    let request = Request::post("/v1/operator/cluster/invite").json(&terms).map_err(|it| format!("{WORDS}: {it}"))?;
-    let Invited { invitation, status } = invocation.ask_json(request, WORDS)?;
+    let invited = request(invocation, &terms)?;
+    let Invited { invitation, status, loses } = &invited;
+    let printed = if is_json { json(&invited)? } else { invitation.clone() };
 
     // Only the invitation goes to standard output, for pipes.
     let out = &mut invocation.io.out;
-    writeln!(out, "{invitation}")
+    writeln!(out, "{printed}")
         .and_then(|()| out.flush())
         .map_err(|error| format!("Error writing the invitation {}: {}", status.id, go::reason(&error)))?;
 
     if terms.replace && !terms.node.is_empty() && lacks_member(invocation, &terms.node) {
         invocation.io.complain(format_args!("\nNo member is called {:?}, so the host replaces none.", terms.node));
+    }
+    if !loses.is_empty() {
+        invocation.io.complain(format_args!(
+            "\nWith this invitation, {} loses {loses}.\nTo add a permission and keep the others, use `{} cluster permissions`.",
+            terms.node, invocation.program.name
+        ));
+    }
+    if is_json {
+        return Ok(0);
     }
     invocation.io.complain(format_args!(
         "\nThe invitation {} ends at {}. On the new host, run this and paste it:\n\n    {} cluster join -bind=ADDRESS -",
@@ -114,7 +143,12 @@ fn lacks_member(invocation: &mut Invocation<'_>, name: &str) -> bool {
     !members.is_empty() && !names.any(|own| own.eq_ignore_ascii_case(name))
 }
 
-fn list(invocation: &mut Invocation<'_>) -> Exit {
+fn list(invocation: &mut Invocation<'_>, is_json: bool) -> Exit {
+    let invitations = fetch(invocation)?.invitations;
+    if is_json {
+        return say_json(invocation, &invitations);
+    }
+
     let row = |InvitationStatus { id, terms, used, expires }| {
         let uses = if terms.uses == 0 { "any".to_owned() } else { terms.uses.to_string() };
         let role = if terms.server { "server" } else { "client" };
@@ -123,15 +157,19 @@ fn list(invocation: &mut Invocation<'_>) -> Exit {
         let ends = seconds(Some(expires));
         [id, role.to_owned(), node, terms.group, terms.services.join(","), used, ends, terms.policies.join(",")]
     };
-    let rows = fetch(invocation)?.invitations.into_iter().map(row);
+    let rows = invitations.into_iter().map(row);
 
     invocation.io.say(table(["ID", "Role", "Node", "Group", "Services", "Used", "Ends", "Policies"], rows));
     Ok(0)
 }
 
-fn revoke(invocation: &mut Invocation<'_>, id: &str) -> Exit {
-    invocation
-        .ask(Request::delete(Path::to("/v1/operator/cluster/invitation/", id)), "Error revoking the invitation")?;
+fn revoke(invocation: &mut Invocation<'_>, id: &str, is_json: bool) -> Exit {
+    let request = Request::delete(Path::to("/v1/operator/cluster/invitation/", id));
+    ask::<bool>(invocation, request, "Error revoking the invitation")?;
+    if is_json {
+        return say_json(invocation, &serde_json::json!({"Revoked": id}));
+    }
+
     invocation.io.say(format_args!("Revoked the invitation {id}. Hosts that have joined with it stay."));
     Ok(0)
 }

@@ -1,17 +1,17 @@
 //! `cluster status` and `cluster rotate`.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use go::flags::{Flag, Kind};
 use state::member::{MemberStatus, Status};
 
+use super::{FORMAT, ask, pause, say_json, wants_json};
 use crate::client::{CLIENT, Request};
-use crate::text::{indented, seconds, table};
+use crate::text::{seconds, table};
 use crate::{Command, CommandError, Exit, Invocation};
 
 const ROUTE: &str = "/v1/operator/cluster";
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(super) const WAIT: Flag =
     Flag::new("wait", Kind::Duration, "How long to wait until the running members have the new keys.").or("1m");
@@ -20,8 +20,8 @@ pub(super) const STATUS: Command = Command {
     path: "cluster status",
     synopsis: "Lists the members and their certificates",
     shape: "[options]",
-    about: "Lists each member, when its certificate ends, and whether it has the current keys.",
-    flags: &[&[Flag::new("format", Kind::Text, "Output format {pretty|json}").or("pretty")], CLIENT],
+    about: "Lists each member, when its certificate ends, whether it has the current keys, and its permissions.",
+    flags: &[&[FORMAT], CLIENT],
     run: Some(status),
 };
 
@@ -36,25 +36,23 @@ pub(super) const ROTATE: Command = Command {
 };
 
 pub(super) fn fetch(invocation: &mut Invocation<'_>) -> Result<Status, CommandError> {
-    invocation.ask_json(Request::get(ROUTE), "Error reading the members")
+    ask(invocation, Request::get(ROUTE), "Error reading the members")
 }
 
 fn status(invocation: &mut Invocation<'_>) -> Exit {
     invocation.at_most(0)?;
-    let is_json = match invocation.parsed.text("format") {
-        "pretty" => false,
-        "json" => true,
-        other => return Err(format!("Unknown format: {other}").into()),
-    };
+    let is_json = wants_json(invocation)?;
     let status = fetch(invocation)?;
     if is_json {
-        invocation.io.say(indented(&wire::json::to_string(&status).map_err(|error| error.to_string())?, "  "));
-        return Ok(0);
+        return say_json(invocation, &status);
     }
 
     let names: BTreeSet<_> = status.members.iter().map(|member| member.node.to_lowercase()).collect();
     let rows = status.members.iter().chain(&status.expelled).map(|member| row(member, &names));
-    invocation.io.say(table(["Node", "ID", "Role", "Group", "Status", "Keys", "Certificate ends"], rows));
+    invocation.io.say(table(
+        ["Node", "ID", "Role", "Group", "Status", "Keys", "Certificate ends", "Services", "Policies"],
+        rows,
+    ));
     say_left_out(invocation, &status);
     if status.members.iter().any(|member| member.running && member.outside_raft && !member.left_out) {
         let name = &invocation.program.name;
@@ -84,7 +82,7 @@ fn say_left_out(invocation: &mut Invocation<'_>, status: &Status) {
 }
 
 /// `names` has those of the current members.
-fn row(member: &MemberStatus, names: &BTreeSet<String>) -> [String; 7] {
+fn row(member: &MemberStatus, names: &BTreeSet<String>) -> [String; 9] {
     let role = if member.server { "server" } else { "client" };
     let keys = match member {
         MemberStatus { current: false, .. } => "behind",
@@ -92,6 +90,7 @@ fn row(member: &MemberStatus, names: &BTreeSet<String>) -> [String; 7] {
         _ => "current",
     };
     let (status, keys) = match member {
+        MemberStatus { retired: true, .. } => ("retired", ""),
         MemberStatus { expelled_at: Some(_), node, .. } if names.contains(&node.to_lowercase()) => ("replaced", ""),
         MemberStatus { expelled_at: Some(_), .. } => ("expelled", ""),
         MemberStatus { left_out: true, .. } => ("left out", ""),
@@ -102,6 +101,7 @@ fn row(member: &MemberStatus, names: &BTreeSet<String>) -> [String; 7] {
     };
     let overdue = if member.renewal_overdue { " (renewal overdue)" } else { "" };
     let ends = member.certificate_expires.map(|end| seconds(Some(end)) + overdue).unwrap_or_default();
+    let permissions = member.permissions.clone().unwrap_or_default();
 
     [
         member.node.clone(),
@@ -111,12 +111,14 @@ fn row(member: &MemberStatus, names: &BTreeSet<String>) -> [String; 7] {
         status.to_owned(),
         keys.to_owned(),
         ends,
+        permissions.services.join(","),
+        permissions.policies.join(","),
     ]
 }
 
 fn rotate(invocation: &mut Invocation<'_>) -> Exit {
     invocation.at_most(0)?;
-    invocation.ask(Request::post("/v1/operator/cluster/rotate"), "Error rotating the keys")?;
+    ask::<bool>(invocation, Request::post("/v1/operator/cluster/rotate"), "Error rotating the keys")?;
     invocation.io.say("The root is replaced. Take a backup now: hosts do not trust a restore of an earlier one.");
 
     await_rotation(invocation)
@@ -134,7 +136,7 @@ pub(super) fn await_rotation(invocation: &mut Invocation<'_>) -> Exit {
         if status.as_ref().is_ok_and(is_done) || started.elapsed() >= wait {
             break status?;
         }
-        invocation.block_on(async |_| tokio::time::sleep(POLL_INTERVAL).await)?;
+        pause(invocation)?;
     };
 
     let lacking = || status.members.iter().filter(|member| !member.current && !member.left_out);

@@ -46,7 +46,7 @@ fn show(invocation: &mut Invocation<'_>) -> Result<Status, CommandError> {
         "json" => true,
         _ => return Err("Invalid format, valid formats are {pretty|json}".into()),
     };
-    let request = Request::get("/v1/operator/doctor");
+    let request = Request::get("/v1/operator/doctor").or_as_owner();
     let answer = invocation.block_on(async |client| tokio::time::timeout(WAIT, client.ask(request)).await)?;
     let answer = answer.map_err(|_| format!("Error! The agent has not answered within {}s", WAIT.as_secs()))?;
     let failed = |failure| match failure {

@@ -19,6 +19,7 @@ use state::acl::Resolved;
 use state::config_entry::{Body, ConfigEntryList};
 use state::federation_state::server_gateways;
 use state::health::HealthFilter;
+use state::member::Obstacle;
 use state::{Query as _, ReadSet, State};
 use tokio::time::timeout;
 use wire::rpc::Empty;
@@ -28,7 +29,7 @@ use crate::route::handle::anonymous;
 use crate::rpc::{self, Remote, RpcClient};
 use crate::tokens::lookup::fetch_token;
 use crate::tokens::remote::expanded_token;
-use crate::{Cluster, Error, Features, LocalServer, MethodSpec};
+use crate::{Cluster, Error, Features, MethodSpec};
 
 /// How long one fact may take. Enough for a connection with TLS around the world.
 const WAIT: Duration = Duration::from_millis(2500);
@@ -132,7 +133,7 @@ impl Features {
                 gateways: self.gateway_facts(&state),
                 unattended_checks: self.external.unattended_checks(may).await,
                 unsynced_agents: self.unsynced.unsynced_agents(may),
-                members: member_facts(&self.server, &state, may),
+                members: member_facts(self, &state, may),
             };
             (facts, unchecked)
         })
@@ -182,7 +183,7 @@ impl Features {
     }
 }
 
-fn member_facts(server: &LocalServer, state: &State, may: &dyn Authorizer) -> facts::Members {
+fn member_facts(features: &Features, state: &State, may: &dyn Authorizer) -> facts::Members {
     const NAMES_MAX: usize = 10;
     let now = wall_clock().unix_seconds();
     let overdue: Vec<_> = state.members().filter(|member| state.status_of(member, now).renewal_overdue).collect();
@@ -191,10 +192,23 @@ fn member_facts(server: &LocalServer, state: &State, may: &dyn Authorizer) -> fa
     let is_replaced = |id: &str| state.members().any(|member| member.node_id == id);
     let expelled = state.expelled_members().filter(|member| member.is_server && !is_replaced(&member.node_id));
 
+    let mut refused_joins = features.joins.refused_lately();
+    for hidden in refused_joins.iter_mut().filter(|it| !may.allows(Need::read(Resource::Node(&it.node)))) {
+        hidden.node.clear();
+        hidden.reason.clear();
+    }
+    let stalled = state.groups_stalled(now).into_iter().map(|(invitation, obstacle)| facts::StalledGroup {
+        group: invitation.terms.group.clone(),
+        invitation: invitation.id.clone(),
+        is_used_up: obstacle == Obstacle::UsedUp,
+    });
+
     facts::Members {
+        refused_joins,
+        stalled_groups: stalled.collect(),
         servers: state.members().filter(|member| member.is_server).count(),
         expelled_servers: expelled.map(|member| member.node_id.clone()).collect(),
-        left_out_servers: left_out(server, state).into_iter().map(|member| member.name.clone()).collect(),
+        left_out_servers: left_out(&features.server, state).into_iter().map(|member| member.name.clone()).collect(),
         lasting_clients: clients().filter(|member| member.group.is_empty()).count(),
         running_clients: clients().filter(|member| state.is_running(member)).count(),
         overdue: overdue.len(),

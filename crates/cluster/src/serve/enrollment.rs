@@ -9,7 +9,7 @@ use wire::rpc::Fault;
 use super::Dispatcher;
 use super::dispatch::options_of;
 use crate::Error;
-use crate::features::member::{Enroll, enroll};
+use crate::features::member::Enroll;
 use crate::route::endpoint::Endpoint as _;
 use crate::rpc::{AUTO_CONFIG, AUTO_ENCRYPT, unreadable};
 
@@ -22,7 +22,7 @@ impl Dispatcher {
     ) -> Result<Vec<u8>, Fault> {
         if let Some(certificate) = shown.filter(|_| method == Enroll::SPEC.name) {
             let request = msgpack::from_slice(&args).map_err(|error| unreadable(&error))?;
-            let answer = enroll(&self.features.server, request, certificate).await?;
+            let answer = self.features.joins.enroll(request, certificate).await?;
             return Ok(msgpack::to_vec(&answer).map_err(Error::other)?);
         }
         if method != AUTO_ENCRYPT.name && method != AUTO_CONFIG.name {

@@ -9,6 +9,7 @@ use crate::features::ca::{Ca, CaSettings};
 use crate::features::coordinates::{CoordinateBatches, Coordinates};
 use crate::features::deregistration::Orders;
 use crate::features::external::External;
+use crate::features::member::Joins;
 use crate::features::migration::{Migration, require_consul_support};
 use crate::features::mirror::{Mirror, Mirrors, refuse_mirrored};
 use crate::features::peering::{PeeringSettings, Peerings};
@@ -44,6 +45,7 @@ pub struct Features {
     pub ca: Arc<Ca>,
     pub coordinates: Arc<Coordinates>,
     pub external: Arc<External>,
+    pub joins: Arc<Joins>,
     pub migration: Arc<Migration>,
     pub mirrors: Arc<Mirrors>,
     pub orders: Arc<Orders>,
@@ -70,6 +72,7 @@ impl Features {
             backups: Arc::new(Backups::new(server.clone(), settings.backups)),
             coordinates: Arc::new(Coordinates::new(server.clone(), settings.coordinates)),
             external: Arc::new(External::new(server.clone())),
+            joins: Arc::new(Joins::new(server.clone())),
             migration: Arc::new(Migration::new(server.clone())),
             mirrors: Arc::new(Mirrors::new(server.clone(), settings.mirrors)),
             orders: Arc::new(Orders::new(server.clone())),
@@ -102,6 +105,7 @@ parts! {
     ca: Arc<Ca>,
     coordinates: Arc<Coordinates>,
     external: Arc<External>,
+    joins: Arc<Joins>,
     migration: Arc<Migration>,
     mirrors: Arc<Mirrors>,
     orders: Arc<Orders>,

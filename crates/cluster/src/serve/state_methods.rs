@@ -77,6 +77,8 @@ pub(super) fn all() -> Vec<Method> {
         run::<member::Enroll>(),
         run::<member::Expel>(),
         run::<member::Invite>(),
+        run::<member::Permit>(),
+        run::<member::Retire>(),
         run::<member::Revoke>(),
         run::<member::Rotate>(),
         run::<crate::features::backups::BackupList>(),

@@ -7,6 +7,8 @@ use super::Reader;
 use crate::error::Error;
 use crate::runtime::{Addresses, Listen, Ports, UnixSockets};
 
+const MANAGED_HTTPS_PORT: u16 = 8501;
+
 /// An address setting before it is paired with a port.
 enum Address {
     Ip(IpAddr),
@@ -34,6 +36,9 @@ impl Reader<'_> {
         // Compat: a server has gRPC over TLS on this port unless it says otherwise.
         let grpc_tls = if !self.merged.has("ports.grpc_tls") && server { Some(8503) } else { grpc_tls };
         let (serf_lan, serf_wan) = (self.port("ports.serf_lan"), self.port("ports.serf_wan"));
+        let is_free = |port: &u16| ![dns, http, server_port, grpc, grpc_tls, serf_lan, serf_wan].contains(&Some(*port));
+        let has_default_https = crate::member::has_managed_https(self.merged) && !self.merged.has("ports.https");
+        let https = if has_default_https { Some(MANAGED_HTTPS_PORT).filter(is_free) } else { https };
         let mut bound = |path: &str| self.port(path).map_or(-1, i64::from);
         let (proxy_min, proxy_max) = (bound("ports.proxy_min_port"), bound("ports.proxy_max_port"));
         let (sidecar_min, sidecar_max) = (bound("ports.sidecar_min_port"), bound("ports.sidecar_max_port"));
@@ -226,7 +231,7 @@ impl Reader<'_> {
             advertise_wan,
             dns: self.listen("addresses.dns", &client, ports.dns),
             http: self.listen("addresses.http", &client, ports.http),
-            https: self.listen("addresses.https", &client, ports.https),
+            https: self.listen("addresses.https", &self.https_addresses(&client, bind), ports.https),
             grpc: self.listen("addresses.grpc", &client, ports.grpc),
             grpc_tls: self.listen("addresses.grpc_tls", &client, ports.grpc_tls),
             client,
@@ -238,6 +243,19 @@ impl Reader<'_> {
             serf_wan_advertise: ports.serf_wan.map(|port| SocketAddr::new(advertise_wan, port)),
             tagged,
         })
+    }
+
+    /// `cluster.https` is for other hosts, so it adds the bind address. That is safe only while ACLs deny by default.
+    fn https_addresses(&self, client: &[IpAddr], bind: IpAddr) -> Vec<IpAddr> {
+        let denies =
+            self.merged.bool("acl.enabled") == Some(true) && self.merged.text("acl.default_policy") == Some("deny");
+        let is_covered = client.iter().any(|address| *address == bind || address.is_unspecified());
+
+        match bind {
+            _ if is_covered || !denies || !crate::member::has_managed_https(self.merged) => client.to_vec(),
+            any if any.is_unspecified() => vec![any],
+            _ => [&[bind], client].concat(),
+        }
     }
 
     /// Where HTTP, DNS and so on listen: at their own addresses, or else at the client addresses; nowhere if the port

@@ -266,7 +266,7 @@ pub(super) static PORTS: Schema = Schema {
     keys: &[
         integer("dns").about("the port for DNS, over UDP and TCP; -1 turns it off"),
         integer("http").about("the port for HTTP; -1 turns it off"),
-        integer("https").about("the port for HTTPS; -1 turns it off"),
+        integer("https").about("the port for HTTPS; by default off, or 8501 with `cluster.https`"),
         integer("serf_lan").about("the port for gossip within the datacenter"),
         integer("serf_wan").about("a server's port for gossip between datacenters; -1 turns it off"),
         integer("server").about("a server's port for RPC and Raft"),
@@ -448,6 +448,9 @@ pub(super) static CLUSTER: Schema = Schema {
     keys: &[
         boolean("managed").about("the agent has its certificate, gossip key and tokens from `cluster init` or `join`"),
         text("invitation_file").about("a client agent that is no member joins with the invitation in this file"),
+        boolean("https")
+            .about("a server offers HTTPS to other hosts on port 8501, with a certificate from the cluster's root"),
+        texts("https_names").about("further DNS names and IP addresses in that certificate"),
     ],
 };
 

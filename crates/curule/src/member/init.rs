@@ -188,7 +188,7 @@ async fn write_draft(
     let (authority, member) = state.authority().zip(state.member(&own)).ok_or("the first server is not listed")?;
     let certificate = authority.certify(member, shown, rand::random(), now).map_err(|error| error.to_string())?;
 
-    place.claim()?;
+    place.claim().map_err(|error| error.to_string())?;
     draft.begin()?;
     if let Some(source) = source {
         cli::file::replace(&draft.0.join(RESTORED), source.as_bytes(), 0o600)?;

@@ -1,14 +1,27 @@
 //! `cluster join`: makes this host a member. It can be repeated after any interruption.
 
 use std::io::{BufRead as _, BufReader, Read as _};
+use std::time::{Duration, Instant};
 
-use cli::{Command, Exit, Invocation};
+use agent::trust::member::JoinError;
+use cli::member::TRY_AGAIN;
+use cli::{Command, CommandError, Exit, Invocation};
+use cluster::Backoff;
+use go::flags::{Flag, Kind};
 use state::member::{Grant, Ticket, TicketError, key_id};
 
+use super::copied::this_machine;
 use super::place::{FLAGS, Part, Place, block_on};
 
 /// Far more than an invitation with all its addresses.
 const PASTED_BYTES_MAX: u64 = 1 << 20;
+const RETRY: Backoff = Backoff { min: Duration::from_millis(250), max: Duration::from_secs(3) };
+
+const WAIT: Flag = Flag::new(
+    "wait",
+    Kind::Duration,
+    "How long to try again while no server answers, or the name's last holder still runs.",
+);
 
 pub(super) const JOIN: Command = Command {
     path: "cluster join",
@@ -16,66 +29,135 @@ pub(super) const JOIN: Command = Command {
     shape: "[options] INVITATION|-|@FILE",
     about: "Fetches this host's certificate, gossip key and tokens into the data directory, and writes\ncluster.hcl into \
             the configuration directory. Then start the agent. With '-', the invitation is\nread from standard input, \
-            where other users cannot see it.",
-    flags: &[FLAGS],
+            where other users cannot see it.\n\nThe exit code is 75 if a later attempt may succeed, and 1 for other \
+            failures.",
+    flags: &[FLAGS, &[WAIT]],
     run: Some(run),
 };
 
 fn run(invocation: &mut Invocation<'_>) -> Exit {
     let ticket = read_ticket(invocation).map_err(|error| format!("Error reading the invitation: {error}"))?;
-    join(invocation, &ticket).map_err(|error| format!("Error joining the cluster: {error}"))?;
-    Ok(0)
+
+    join(invocation, &ticket).map(|()| 0).map_err(|error| {
+        let code = if matches!(error, JoinError::Temporary(_)) { TRY_AGAIN } else { 1 };
+        CommandError { code, ..format!("Error joining the cluster: {error}").into() }
+    })
 }
 
-fn join(invocation: &mut Invocation<'_>, ticket: &Ticket) -> Result<(), String> {
+fn join(invocation: &mut Invocation<'_>, ticket: &Ticket) -> Result<(), JoinError> {
     let part = Part { is_server: ticket.is_server, datacenter: &ticket.datacenter, node: &ticket.node };
-    let place = Place::new(invocation, &part)?;
+    let mut place = Place::new(invocation, &part)?;
     place.require_own_data_dir()?;
 
-    let host = super::host(&place.runtime, &place.node_id, None);
-    let former = place.files().stored()?.map(|stored| stored.grant);
-    let grant = block_on(agent::trust::member::join(&host, ticket, || place.claim()))?.grant;
+    let former = place.files().stored()?.filter(|stored| !stored.expelled).map(|stored| stored.grant);
+    let grant = fetch_grant(invocation, &place, ticket, former.as_ref())?;
     require_same_host(ticket, &grant)?;
     super::check(&place.runtime, &place.node_id, &grant)?;
 
     let is_used = grant.invitation == key_id(&ticket.id);
     if is_used && grant.may_be_forgotten {
         place.files().write_invitation(ticket)?;
+        // A copy that repeats this command must still notice at its start that it is one.
+        if place.files().machine().is_none() {
+            place.files().write_machine(&this_machine(&place.runtime))?;
+        }
+    }
+    if grant.may_be_forgotten && !place.has_file_with_name() {
+        place.leave_name_to_host();
     }
 
     let has_same_settings = place.is_written();
     let start = place.finish(&invocation.program.name)?;
-    let role = role(grant.is_server);
-    for policy in grant.deleted_policies.iter().filter(|_| is_used) {
-        invocation.io.say(format_args!(
-            "The policy {policy:?} was deleted after the invitation was made, so this host's programs lack it.\n\
-             To give them another one, invite the host with -node={} -replace.\n",
-            grant.name
-        ));
-    }
+    say_permissions(invocation, &grant, former.as_ref(), is_used);
 
     // After a restore, a running agent may need many seconds to notice that its servers are gone.
     let is_in_touch = |former: &Grant| former.root == grant.root && former.servers == grant.servers;
-    let has_new_permissions = is_used && former.as_ref().is_some_and(|former| former.invitation != grant.invitation);
-    if has_new_permissions && has_same_settings && former.as_ref().is_some_and(is_in_touch) {
-        invocation.io.say(format_args!(
-            "{} has the permissions of this invitation now. Its agent needs no restart. If it is off, start it:\n\n    {start}",
-            grant.name
+    let Grant { name, .. } = &grant;
+    let role = role(grant.is_server);
+
+    let next = match former {
+        None => format!("{name} is a {role} of the cluster. Start it"),
+        Some(former) if !has_same_settings || !is_in_touch(&former) => {
+            format!("{name} is a {role} of the cluster. Start it, or restart it if it runs")
+        }
+        Some(former) if former.invitation != grant.invitation => {
+            format!(
+                "{name} has the permissions of this invitation now. Its agent needs no restart. If it is off, start it"
+            )
+        }
+        Some(_) => {
+            format!("{name} is a {role} of the cluster already, and nothing has changed. If it is off, start it")
+        }
+    };
+    invocation.io.say(format_args!("{next}:\n\n    {start}"));
+    Ok(())
+}
+
+fn fetch_grant(
+    invocation: &mut Invocation<'_>,
+    place: &Place,
+    ticket: &Ticket,
+    former: Option<&Grant>,
+) -> Result<Grant, JoinError> {
+    let host = super::host(&place.runtime, &place.node_id, None);
+    let wait = invocation.duration("wait").to_std();
+    let started = Instant::now();
+    let mut failures = 0;
+
+    loop {
+        let error = match block_on(agent::trust::member::join(&host, ticket, || place.claim())) {
+            Ok(stored) => return Ok(stored.grant),
+            Err(error @ JoinError::Final(_)) => return Err(error),
+            Err(error) => error,
+        };
+        if let Some(former) = former.filter(|former| brings_nothing_new(ticket, former)) {
+            invocation.io.complain(format_args!("No server has confirmed that this host is still a member: {error}\n"));
+            return Ok(former.clone());
+        }
+
+        let left = wait.saturating_sub(started.elapsed());
+        if left.is_zero() {
+            return Err(error);
+        }
+        if failures == 0 {
+            invocation.io.complain(format_args!("Waiting: {error}"));
+        }
+        failures += 1;
+        #[expect(clippy::disallowed_methods, reason = "runs in the command line")]
+        std::thread::sleep(RETRY.pause(failures, rand::random()).min(left));
+    }
+}
+
+/// Whether a member has used this invitation, or would get neither permissions nor addresses from it.
+fn brings_nothing_new(ticket: &Ticket, grant: &Grant) -> bool {
+    let is_known = |address: &String| grant.servers.iter().any(|server| server.addresses.rpc == *address);
+    let is_ordinary =
+        ticket.node.is_empty() && key_id(&ticket.root) == grant.root && ticket.addresses.iter().all(is_known);
+
+    grant.invitation == key_id(&ticket.id) || is_ordinary
+}
+
+fn say_permissions(invocation: &mut Invocation<'_>, grant: &Grant, former: Option<&Grant>, is_used: bool) {
+    let name = &grant.name;
+    let command = format!("{} cluster permissions", invocation.program.name);
+    if !is_used {
+        return invocation.io.say(format_args!(
+            "This host is a member already, so the invitation is not used. To change what its programs may do,\nuse `{command}`.\n"
         ));
-        return Ok(());
     }
 
-    if !is_used {
-        invocation
-            .io
-            .say("This host is a member already, so the invitation is not used. To change what its programs may do,");
-        invocation.io.say(format_args!("invite it with -node={} -replace.\n", grant.name));
+    for policy in &grant.deleted_policies {
+        invocation.io.say(format_args!(
+            "The policy {policy:?} was deleted after the invitation was made, so this host's programs lack it.\n\
+             To give them another one, use `{command}`.\n"
+        ));
     }
-    invocation.io.say(format_args!(
-        "{} is a {role} of the cluster. Start it, or restart it if it runs:\n\n    {start}",
-        grant.name
-    ));
-    Ok(())
+
+    let before = former.filter(|former| former.invitation != grant.invitation).and_then(|it| it.permissions.clone());
+    let lost = before.zip(grant.permissions.as_ref()).map(|(before, now)| before.without(now)).unwrap_or_default();
+    if !lost.is_empty() {
+        invocation.io.say(format_args!("{name} has lost {lost}. To give that back, use `{command}`.\n"));
+    }
 }
 
 fn role(is_server: bool) -> &'static str {

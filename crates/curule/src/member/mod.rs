@@ -1,5 +1,7 @@
 //! Connects a managed cluster to the configuration: `cluster init`, `cluster join`, and the start of a member.
 
+mod access;
+mod copied;
 mod init;
 mod join;
 mod place;
@@ -16,6 +18,9 @@ use net::blocking::{CREDENTIALS, DATA_DIRECTORY};
 use net::tls::members::Members;
 use serde_json::json;
 use state::member::{Addresses, Applicant, Grant, Ticket};
+
+pub(crate) use self::access::{keeps_default_token_local, offer_access, own_ips};
+pub(crate) use self::copied::drop_copied_identity;
 
 pub(crate) const COMMANDS: &[Command] = &[init::INIT, join::JOIN];
 
@@ -84,6 +89,14 @@ pub(crate) async fn open(runtime: &Runtime, node_id: &str, tls: Members) -> Resu
         (None, None) => return Err(lacks_identity(&host.files.dir)),
     };
 
+    if host.invitation.is_some() {
+        let files = host.files.clone();
+        let machine = copied::this_machine(runtime);
+        if let Err(error) = DATA_DIRECTORY.run(move || files.write_machine(&machine)).await {
+            tracing::warn!(target: "agent.cluster", error, "a copy of this data directory may take this host's place");
+        }
+    }
+
     let files = host.files.clone();
     let key = DATA_DIRECTORY.run(move || files.key()).await?.ok_or_else(|| lacks_identity(&host.files.dir))?;
     Membership::new(host, key, stored, tls)
@@ -136,7 +149,7 @@ async fn join_patiently(host: &Host, ticket: &Ticket) -> Stored {
                 }
                 return stored;
             }
-            Err(error) => tracing::error!(target: "agent.cluster", error, "failed to join the cluster, will retry"),
+            Err(error) => tracing::error!(target: "agent.cluster", %error, "failed to join the cluster, will retry"),
         }
         failures += 1;
         tokio::time::sleep(RETRY.pause(failures, rand::random())).await;

@@ -6,13 +6,12 @@
 #![expect(clippy::disallowed_methods, reason = "runs in the command line")]
 
 use std::cell::OnceCell;
-use std::fmt::Write as _;
 use std::fs::{File, TryLockError};
-use std::net::IpAddr;
+use std::net::{IpAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use agent::trust::member::Files;
+use agent::trust::member::{Files, JoinError};
 use cli::Invocation;
 use config::sources::Source;
 use config::{Flags, Format, Host, Runtime, Sources};
@@ -25,6 +24,8 @@ use crate::node_id;
 const FILE: &str = "cluster.hcl";
 const LOCK: &str = "setup.lock";
 const HEADER: &str = "# Written by `curule cluster`. It has no secret. Put your own settings into another file.\n";
+const MANAGED: &str = "  managed = true\n";
+const HTTPS: &str = "\n  # HTTPS on port 8501, with a certificate from the cluster's root.\n  https = true\n";
 const DEFAULT_CONFIG_DIR: &str = "/etc/consul.d";
 const DEFAULT_DATA_DIR: &str = "/opt/consul";
 
@@ -32,8 +33,9 @@ pub(super) const FLAGS: &[Flag] = &[
     Flag::new(
         "bind",
         Kind::Text,
-        "The address at which other hosts reach this one. Needed unless it has one private address.",
+        "The address of this host for the cluster. Needed unless it has one private address.",
     ),
+    Flag::new("advertise", Kind::Text, "The address at which other hosts reach this one, if it is behind NAT."),
     Flag::new("node", Kind::Text, "The node name. The default is the invitation's, or the host name."),
     Flag::new(
         "data-dir",
@@ -56,6 +58,8 @@ pub(super) struct Place {
     pub node_id: String,
     config_dir: PathBuf,
     text: String,
+    /// Whether nothing but the host's name has chosen the node's name.
+    is_named_after_host: bool,
     /// What [`identity_in`] has returned at first.
     found: Identity,
     lock: OnceCell<File>,
@@ -67,7 +71,8 @@ type Identity = (Option<Vec<u8>>, Option<Vec<u8>>);
 impl Place {
     pub(super) fn new(invocation: &Invocation<'_>, part: &Part<'_>) -> Result<Self, String> {
         let parsed = &invocation.parsed;
-        require_address(parsed.text("bind"))?;
+        require_address("bind", parsed.text("bind"))?;
+        require_address("advertise", parsed.text("advertise"))?;
 
         let config_dir = absolute(parsed.text("config-dir"))?;
         let path = config_dir.join(FILE).display().to_string();
@@ -79,7 +84,9 @@ impl Place {
         // First the flags, on top of all that is there.
         let node = Some(parsed.text("node")).filter(|name| !name.is_empty()).unwrap_or(part.node);
         let data_dir = parsed.given("data-dir").map(absolute).transpose()?.unwrap_or_default();
-        let given = settings(part.is_server, [node, part.datacenter, &data_dir.to_string_lossy(), parsed.text("bind")]);
+        let data_dir = data_dir.to_string_lossy();
+        let given =
+            settings(part.is_server, [node, part.datacenter, &data_dir, parsed.text("bind"), parsed.text("advertise")]);
         let default = hcl("defaults", &format!("data_dir = {}", quote(DEFAULT_DATA_DIR)));
         let current = [vec![default], files.clone()].concat();
         let wanted = load([current.clone(), vec![hcl("flags", &given)]].concat())?;
@@ -90,7 +97,8 @@ impl Place {
         }
 
         // Then the file in its place among the others, which may override it.
-        let text = [HEADER, &settings(part.is_server, identifying(&wanted).each_ref().map(String::as_str))].concat();
+        let own = files.iter().find(|file| file.name == path).map(|file| String::from_utf8_lossy(&file.text));
+        let text = own_text(part.is_server, &wanted, parsed.text("advertise"), own.as_deref());
         files.retain(|file| file.name != path);
         files.insert(files.partition_point(|file| file.name < path), hcl(&path, &text));
         let runtime = load(files)?;
@@ -100,11 +108,22 @@ impl Place {
         if let Some(key) = overridden.or((runtime.server != part.is_server).then_some("server")) {
             return Err(format!("another file in {} sets {key} otherwise. Remove it there", config_dir.display()));
         }
-        crate::files::require_features(&runtime)?;
+        require_own_address(runtime.addresses.bind)?;
+        if let Some(fault) = crate::files::faults(&runtime).into_iter().next() {
+            return Err(fault);
+        }
 
         let found = identity_in(&runtime.data_dir);
         let node_id = stored_node_id(&runtime)?;
-        Ok(Place { runtime, node_id, config_dir, text, found, lock: OnceCell::new() })
+        let is_named_after_host = node.is_empty() && runtime.node_name == Host::of_this_process().hostname;
+        Ok(Place { runtime, node_id, config_dir, text, is_named_after_host, found, lock: OnceCell::new() })
+    }
+
+    /// Leaves the name out of `cluster.hcl`, so that a copy of this host can join under its own.
+    pub(super) fn leave_name_to_host(&mut self) {
+        if self.is_named_after_host {
+            self.text = self.text.replacen(&line("node_name", &self.runtime.node_name), "", 1);
+        }
     }
 
     pub(super) fn files(&self) -> Files {
@@ -124,22 +143,55 @@ impl Place {
     }
 
     /// Locks the data directory against other commands, and stores the node ID. Call it before any other write.
-    pub(super) fn claim(&self) -> Result<(), String> {
+    pub(super) fn claim(&self) -> Result<(), JoinError> {
         let dir = &self.runtime.data_dir;
         let unwritable = |error| failed("write", dir, &error);
-        platform::files::create_own_dirs(dir).map_err(unwritable)?;
+        if self.lock.get().is_some() {
+            return Ok(());
+        }
+        self.make_data_dir()?;
 
         let lock = platform::files::private().write(true).create(true).open(dir.join(LOCK)).map_err(unwritable)?;
-        let lock = self.lock.get_or_init(|| lock);
         if matches!(lock.try_lock(), Err(TryLockError::WouldBlock)) || identity_in(dir) != self.found {
-            return Err(format!("another command is setting {} up. Wait for it, and repeat this one", dir.display()));
+            let text = format!("another command is setting {} up. Wait for it, and repeat this one", dir.display());
+            return Err(JoinError::Temporary(text));
         }
 
-        node_id::restore(dir, &self.node_id).map_err(unwritable)
+        node_id::restore(dir, &self.node_id).map_err(unwritable)?;
+        let _ = self.lock.set(lock);
+        Ok(())
+    }
+
+    /// Root usually runs the command, and another user the agent. That user owns the parent, or else the package's directory.
+    fn make_data_dir(&self) -> Result<(), String> {
+        let dir = &self.runtime.data_dir;
+        let missing: Vec<_> = dir.ancestors().take_while(|it| !it.as_os_str().is_empty() && !it.exists()).collect();
+        let of_user = |path: &Path| fs::metadata(path).ok().filter(|it| !platform::files::is_of_root(it));
+        let of_package =
+            of_user(Path::new(DEFAULT_DATA_DIR)).filter(|_| self.config_dir == Path::new(DEFAULT_CONFIG_DIR));
+
+        // An existing directory is not ours to give away.
+        if missing.is_empty() && of_package.is_some() && of_user(dir).is_none() && self.found.1.is_none() {
+            return Err(format!(
+                "{0} belongs to root, so the service could not use it. Run: chown --reference={DEFAULT_DATA_DIR} {0}",
+                dir.display()
+            ));
+        }
+
+        platform::files::create_own_dirs(dir).map_err(|error| failed("write", dir, &error))?;
+        let Some(top) = missing.last() else { return Ok(()) };
+        match top.parent().and_then(of_user).or(of_package) {
+            Some(owner) => hand_over(top, &owner).map_err(|error| failed("chown", top, &error)),
+            None => Ok(()),
+        }
     }
 
     pub(super) fn has_file(&self) -> bool {
         self.config_dir.join(FILE).exists()
+    }
+
+    pub(super) fn has_file_with_name(&self) -> bool {
+        fs::read_to_string(self.config_dir.join(FILE)).is_ok_and(|old| old.contains("node_name"))
     }
 
     /// Whether `cluster.hcl` has these settings already.
@@ -178,11 +230,21 @@ impl Place {
 }
 
 /// The agent would call such an address empty, as Consul does.
-fn require_address(bind: &str) -> Result<(), String> {
-    if bind.is_empty() || bind.contains("{{") || bind.trim().trim_matches(['[', ']']).parse::<IpAddr>().is_ok() {
+fn require_address(flag: &str, text: &str) -> Result<(), String> {
+    if text.is_empty() || text.contains("{{") || text.trim().trim_matches(['[', ']']).parse::<IpAddr>().is_ok() {
         return Ok(());
     }
-    Err(format!("-bind needs an IP address of this host, without a port, and {bind:?} is none"))
+    Err(format!("-{flag} needs an IP address of this host, without a port, and {text:?} is none"))
+}
+
+fn require_own_address(bind: IpAddr) -> Result<(), String> {
+    match UdpSocket::bind((bind, 0)) {
+        Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => Err(format!(
+            "this host does not have the address {bind}, so its agent could not start. Behind NAT, give its own address \
+             to -bind, and the public one to -advertise"
+        )),
+        _ => Ok(()),
+    }
 }
 
 fn identity_in(data_dir: &Path) -> Identity {
@@ -205,21 +267,42 @@ fn require_same_member(file: &str, current: &Path, wanted: &Path) -> Result<(), 
     ))
 }
 
-const KEYS: [&str; 4] = ["node_name", "datacenter", "data_dir", "bind_addr"];
+const KEYS: [&str; 5] = ["node_name", "datacenter", "data_dir", "bind_addr", "advertise_addr"];
 
 /// The values of [`KEYS`].
-fn identifying(runtime: &Runtime) -> [String; 4] {
+fn identifying(runtime: &Runtime) -> [String; 5] {
     let bind = runtime.merged.text("bind_addr").filter(|bind| *bind != "0.0.0.0").unwrap_or_default();
-    [runtime.node_name.clone(), runtime.datacenter.clone(), runtime.data_dir.display().to_string(), bind.to_owned()]
+    let advertise = runtime.merged.text("advertise_addr").unwrap_or_default();
+    let data_dir = runtime.data_dir.display().to_string();
+    [runtime.node_name.clone(), runtime.datacenter.clone(), data_dir, bind.to_owned(), advertise.to_owned()]
 }
 
-fn settings(is_server: bool, values: [&str; 4]) -> String {
-    let mut text = String::new();
-    for (key, value) in KEYS.into_iter().zip(values).filter(|(_, value)| !value.is_empty()) {
-        let _ = writeln!(text, "{key} = {}", quote(value));
+/// The new `cluster.hcl`. It does not repeat `advertise_addr` or `cluster.https` from another file, which must be free to
+/// change them. Repeating a command opens no new port.
+fn own_text(is_server: bool, wanted: &Runtime, advertise_flag: &str, old: Option<&str>) -> String {
+    let mut values = identifying(wanted);
+    if advertise_flag.is_empty() && !old.is_some_and(|old| old.contains("advertise_addr")) {
+        values[KEYS.len() - 1].clear();
     }
 
+    let https = wanted.merged.bool("cluster.https");
+    let has_https = old.map_or(https.is_none(), |old| old.contains("https = true"));
+    let https = if is_server && has_https { HTTPS } else { "" };
+
+    // A file can have only one `cluster` block.
+    let text = settings(is_server, values.each_ref().map(String::as_str));
+    [HEADER, &text.replacen(MANAGED, &[MANAGED, https].concat(), 1)].concat()
+}
+
+fn settings(is_server: bool, values: [&str; 5]) -> String {
+    let given = KEYS.into_iter().zip(values).filter(|(_, value)| !value.is_empty());
+    let text: String = given.map(|(key, value)| line(key, value)).collect();
+
     format!("{text}server = {is_server}\n{SECURED}")
+}
+
+fn line(key: &str, value: &str) -> String {
+    format!("{key} = {}\n", quote(value))
 }
 
 fn hcl(name: &str, text: &str) -> Source {
@@ -271,7 +354,7 @@ pub(super) fn failed(what: &str, path: &Path, error: &io::Error) -> String {
 }
 
 /// Runs a future in the command line.
-pub(super) fn block_on<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+pub(super) fn block_on<T, E: From<String>>(work: impl Future<Output = Result<T, E>>) -> Result<T, E> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.map_err(|error| error.to_string())?.block_on(work)
 }

@@ -1,24 +1,26 @@
-//! The `watches` of the configuration, run by the agent over its own HTTP API.
+//! The `watches` of the configuration, run by the agent over its own HTTP API, without a socket.
 //!
 //! Invariants: errors in any watch are reported before the first one starts; watches end when [`Running`] is dropped.
 //! Not here: what a watch is (`cli::watch`).
 
 mod run;
 
-use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use api::Api;
+use api::http::Connection;
 use cli::Io;
+use cli::client::Connector;
 use cli::watch::Configured;
-use config::runtime::{Listen, Runtime};
+use config::runtime::Runtime;
+use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use self::run::Own;
+const PIPE_BYTES: usize = 64 << 10;
 
-/// Valid watches, and the address of the API that they query.
+/// Valid watches.
 pub(crate) struct Compiled {
     watches: Vec<Configured>,
-    own: Option<Own>,
 }
 
 /// Watches that run; they stop when this is dropped.
@@ -27,8 +29,8 @@ pub(crate) struct Running {
 }
 
 pub(crate) fn compile(runtime: &Runtime) -> Result<Compiled, String> {
-    let own = own(&runtime.addresses.http);
-    if !runtime.watches.is_empty() && own.is_none() {
+    // Compat: Consul's watches need a listener.
+    if !runtime.watches.is_empty() && runtime.addresses.http.is_empty() && runtime.addresses.https.is_empty() {
         return Err("watch plans require an HTTP or HTTPS endpoint".to_owned());
     }
     let watches = runtime.watches.iter().map(|watch| {
@@ -42,42 +44,35 @@ pub(crate) fn compile(runtime: &Runtime) -> Result<Compiled, String> {
         }
         Ok(watch)
     });
-    Ok(Compiled { watches: watches.collect::<Result<_, String>>()?, own })
+    Ok(Compiled { watches: watches.collect::<Result<_, String>>()? })
 }
 
 impl Compiled {
-    pub(crate) fn start(self) -> Running {
+    pub(crate) fn start(self, api: &Arc<Api>) -> Running {
         let stop = CancellationToken::new();
-        if let Some(own) = self.own.filter(|_| !self.watches.is_empty()) {
+        if !self.watches.is_empty() {
             let environment = Arc::new(Io::of_process().environment);
             for watch in self.watches {
                 let stopped = stop.clone().cancelled_owned();
-                tokio::spawn(run::run(watch, own.clone(), Arc::clone(&environment), stopped));
+                tokio::spawn(run::run(watch, connector(api), Arc::clone(&environment), stopped));
             }
         }
         Running { _stop: stop.drop_guard() }
     }
 }
 
-/// The first socket, on loopback if it listens everywhere; otherwise the first Unix socket.
-fn own(listeners: &[Listen]) -> Option<Own> {
-    let socket = listeners.iter().find_map(|listen| match listen {
-        Listen::Socket(address) => Some(*address),
-        Listen::Unix(_) => None,
-    });
-    let path = || {
-        listeners.iter().find_map(|listen| match listen {
-            Listen::Unix(path) => Some(path.clone()),
-            Listen::Socket(_) => None,
-        })
-    };
-    let loopback = |address: SocketAddr| match address.ip() {
-        IpAddr::V4(ip) if ip.is_unspecified() => SocketAddr::from(([127, 0, 0, 1], address.port())),
-        IpAddr::V6(ip) if ip.is_unspecified() => SocketAddr::from(([0, 0, 0, 0, 0, 0, 0, 1], address.port())),
-        _ => address,
-    };
-    match socket {
-        Some(address) => Some(Own::Tcp(loopback(address).to_string())),
-        None => path().map(Own::Unix),
-    }
+/// The API takes such a connection for one from this host, whatever addresses it listens on.
+fn connector(api: &Arc<Api>) -> Connector {
+    let api = Arc::clone(api);
+
+    Connector(Arc::new(move || {
+        let (client, server) = tokio::io::duplex(PIPE_BYTES);
+        let api = Arc::clone(&api);
+        tokio::spawn(async move {
+            // It ends when its watch does.
+            let (_open, stop) = watch::channel(false);
+            Connection::new(&*api, Box::new(server), None, &stop).serve().await;
+        });
+        client
+    }))
 }

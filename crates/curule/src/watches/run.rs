@@ -9,7 +9,7 @@ use std::process::Stdio;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cli::client::{Client, Settings};
+use cli::client::{Client, Connector, Settings};
 use cli::watch::{Configured, Cursor, Handler, HttpHandler, WatchUpdate};
 use cli::{Environment, child};
 use local::check::output::Tail;
@@ -25,22 +25,15 @@ const OUTPUT_BYTES: usize = 4 * 1024;
 /// How much of it is read at a time.
 const PIECE_BYTES: usize = 4 * 1024;
 
-/// The address at which the agent calls its own API.
-#[derive(Clone, Debug)]
-pub(super) enum Own {
-    /// `host:port`
-    Tcp(String),
-    Unix(std::path::PathBuf),
-}
-
 /// Runs until `stopped` ends.
-pub(super) async fn run(watch: Configured, own: Own, environment: Arc<Environment>, stopped: impl Future<Output = ()>) {
+pub(super) async fn run(
+    watch: Configured,
+    own: Connector,
+    environment: Arc<Environment>,
+    stopped: impl Future<Output = ()>,
+) {
     let Configured { mut plan, handler, .. } = watch;
-    let settings = match own {
-        Own::Tcp(address) => Settings::plain(&address, plan.token()),
-        Own::Unix(path) => Settings::unix(path, plan.token()),
-    };
-    let client = match Client::new(settings) {
+    let client = match Client::new(Settings::within(own, plan.token())) {
         Ok(client) => client,
         Err(error) => {
             tracing::error!(target: "agent", error, "Failed to run watch");

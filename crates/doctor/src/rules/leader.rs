@@ -5,13 +5,14 @@ use super::span;
 use wire::time::GoTime;
 
 use crate::facts::{
-    Backup, Facts, Follower, Gateways, Gossip, Members, Peering, Replication, UnattendedChecks, UnsyncedAgents,
+    Backup, Facts, Follower, Gateways, Gossip, Members, Peering, RefusedJoin, Replication, StalledGroup,
+    UnattendedChecks, UnsyncedAgents,
 };
 use crate::kinds::{
     AGENTS_NOT_SYNCED, BACKUP_FAILED, BACKUP_OVERDUE, BACKUPS_NOT_CONFIGURED, BACKUPS_NOT_PRUNED, CLIENTS_OFF,
     DATACENTER_UNREACHABLE, EXTERNAL_CHECKS_NOT_RUN, EXTERNAL_CHECKS_YIELDED, FEATURE_LEVEL_HELD, GATEWAYS_DOWN,
-    INVITATION_ENDING, MIRROR_BEHIND, PEERING_FAILING, PEERING_TERMINATED, RENEWAL_OVERDUE, REPLICATION_BEHIND,
-    SERVER_BEHIND, STATE_DIVERGED,
+    GROUP_CANNOT_GROW, INVITATION_ENDING, JOINS_REFUSED, MIRROR_BEHIND, PEERING_FAILING, PEERING_TERMINATED,
+    RENEWAL_OVERDUE, REPLICATION_BEHIND, SERVER_BEHIND, STATE_DIVERGED,
 };
 use crate::{LastBackup, Report};
 
@@ -67,6 +68,20 @@ fn check_members(members: &Members, report: &mut Report) {
     for (group, end) in ending_groups {
         report.add(&INVITATION_ENDING, "", format!("no host can join {group:?} after {}", GoTime::from_unix(*end, 0)));
     }
+    for StalledGroup { group, invitation, is_used_up } in &members.stalled_groups {
+        let obstacle = if *is_used_up { "is used up" } else { "names no server that is left" };
+        report.add(&GROUP_CANNOT_GROW, "", format!("the invitation {invitation} of the group {group:?} {obstacle}"));
+    }
+    if let Some(last) = members.refused_joins.first() {
+        let count = members.refused_joins.len();
+        report.add(&JOINS_REFUSED, "", format!("refused hosts: {count}. The last one{}", describe_refusal(last)));
+    }
+}
+
+fn describe_refusal(RefusedJoin { node, invitation, group, reason }: &RefusedJoin) -> String {
+    let parts =
+        [(" is called ", node), (", with the invitation ", invitation), (" of the group ", group), (": ", reason)];
+    parts.iter().filter(|(_, value)| !value.is_empty()).flat_map(|(words, value)| [*words, value.as_str()]).collect()
 }
 
 fn check_follower(follower: &Follower, facts: &Facts, report: &mut Report) {

@@ -4,6 +4,7 @@
 //! A client agent's key never passes for a server's.
 
 use std::fmt;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use aws_lc_rs::digest::{SHA256, digest};
@@ -43,6 +44,7 @@ pub struct Members {
     pub identity: IssuedIdentity,
     list: watch::Sender<List>,
     is_left_out: Arc<OnceLock<KeyTest>>,
+    foreign_peers: Arc<AtomicUsize>,
 }
 
 /// It refuses all peers until it has a list.
@@ -52,6 +54,7 @@ impl Default for Members {
             identity: IssuedIdentity::default(),
             list: watch::Sender::new(Arc::new(|_| Listing::Expelled)),
             is_left_out: Arc::default(),
+            foreign_peers: Arc::default(),
         }
     }
 }
@@ -87,6 +90,12 @@ impl Members {
     /// learn that they must not elect a leader. Only the first test that is set counts.
     pub fn set_left_out(&self, test: impl Fn(&KeyDigest) -> bool + Send + Sync + 'static) {
         let _ = self.is_left_out.set(Box::new(test));
+    }
+
+    /// How many handshakes have failed because the peer belongs to another cluster.
+    #[must_use]
+    pub fn foreign_peers(&self) -> usize {
+        self.foreign_peers.load(Ordering::Relaxed)
     }
 
     fn is_left_out(&self, certificate: &[u8]) -> bool {
@@ -133,6 +142,7 @@ impl Members {
         // A forged root with that key is useless: the peer's certificate must be signed with the root's private key.
         let anchors: Vec<_> = others.iter().filter(|sent| key_digest(sent).is_ok_and(|key| key == root)).collect();
         if anchors.is_empty() {
+            self.foreign_peers.fetch_add(1, Ordering::Relaxed);
             return Err(Stranger::OtherCluster);
         }
         let verified =

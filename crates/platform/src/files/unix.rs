@@ -91,6 +91,11 @@ pub fn copy_owner(path: &Path, like: &Metadata) -> io::Result<()> {
     std::os::unix::fs::lchown(path, Some(like.uid()), Some(like.gid()))
 }
 
+#[must_use]
+pub fn is_of_root(file: &Metadata) -> bool {
+    file.uid() == 0
+}
+
 /// `None` if there is no such user.
 pub fn user_id(name: &str) -> io::Result<Option<u32>> {
     Ok(nix::unistd::User::from_name(name)?.map(|user| user.uid.as_raw()))

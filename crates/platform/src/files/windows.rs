@@ -151,6 +151,11 @@ pub fn user_id(_: &str) -> io::Result<Option<u32>> {
     Err(Feature::UnixSockets.refusal())
 }
 
+#[must_use]
+pub fn is_of_root(_: &Metadata) -> bool {
+    false
+}
+
 /// A copy belongs to the account that has made it.
 pub fn copy_owner(_: &Path, _: &Metadata) -> io::Result<()> {
     Ok(())

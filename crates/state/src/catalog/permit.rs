@@ -49,6 +49,11 @@ pub trait Records {
         BTreeSet::new()
     }
 
+    /// Whether a managed cluster has given this token to the programs of another host than `node`.
+    fn is_of_other_host(&self, _accessor: &str, _node: &str) -> bool {
+        false
+    }
+
     /// Whether storing this service would bring new code into its proxy.
     fn adds_code(&self, _node: &str, service: &NodeService) -> bool {
         !code::in_proxy(&service.proxy).is_empty()
@@ -76,6 +81,10 @@ impl Records for State {
         let key = fold(service);
         let names = self.catalog.instances_of(&key).map(|instance| &instance.service.service);
         names.filter(|name| *name != service).cloned().collect()
+    }
+
+    fn is_of_other_host(&self, accessor: &str, node: &str) -> bool {
+        self.is_token_of_other_host(accessor, node)
     }
 
     fn adds_code(&self, node: &str, service: &NodeService) -> bool {
@@ -115,6 +124,7 @@ impl Permit<'_> {
 
     /// Storing a service. A proxy acts for its destination, so it needs permission for both services.
     pub fn put_service(&self, service: &NodeService) -> Result<(), Denied> {
+        self.stay_on_own_host()?;
         let replaced = self.records.services(self.node, effective_id(service));
         let is_known = replaced.iter().any(|replaced| replaced.service == service.service);
         self.join_service(&service.service, is_known)?;
@@ -135,6 +145,7 @@ impl Permit<'_> {
 
     /// Storing a check of the service `of`, or of the node.
     pub fn put_check(&self, check: &HealthCheck, of: Option<&str>) -> Result<(), Denied> {
+        self.stay_on_own_host()?;
         match of {
             Some(service) => self.write_service(service)?,
             None => self.change_node()?,
@@ -185,6 +196,12 @@ impl Permit<'_> {
             return Ok(());
         }
         self.records.other_spellings(name).iter().try_for_each(|other| self.write_service(other))
+    }
+
+    /// A member's default token needs permission for another node to store anything there.
+    fn stay_on_own_host(&self) -> Result<(), Denied> {
+        let is_foreign = self.may.accessor().is_some_and(|accessor| self.records.is_of_other_host(accessor, self.node));
+        if is_foreign { self.change_node() } else { Ok(()) }
     }
 
     fn replace_services(&self, stored: &[Arc<NodeService>]) -> Result<(), Denied> {

@@ -9,6 +9,7 @@ use super::invitation::hash_of;
 use super::{Addresses, Invitation, Member, key_id};
 use crate::State;
 use crate::prepared_query::check_uuid;
+use crate::rules::Rule;
 
 /// Far more than one gossip pool can hold.
 const MEMBERS_MAX: usize = 50_000;
@@ -43,6 +44,14 @@ pub enum Refusal {
     Full,
     /// It has the server's name. It is sent as an error, so that the host goes on to the servers of its own history.
     LeftOut(String),
+}
+
+impl Refusal {
+    /// Whether the same request may succeed later, without an operator.
+    #[must_use]
+    pub fn is_temporary(&self) -> bool {
+        matches!(self, Refusal::StillRunning(_))
+    }
 }
 
 impl fmt::Display for Refusal {
@@ -90,7 +99,7 @@ pub(super) fn is_name(name: &str) -> bool {
 }
 
 impl Applicant {
-    pub(super) fn check(&self) -> Result<(), Refusal> {
+    pub fn check(&self) -> Result<(), Refusal> {
         if is_name(&self.name) && check_uuid(&self.node_id).is_ok() { Ok(()) } else { Err(Refusal::BadName) }
     }
 }
@@ -117,7 +126,8 @@ impl State {
         now: i64,
     ) -> Result<Vec<&Member>, Refusal> {
         host.check()?;
-        if self.expelled_members().any(|gone| gone.key == key || gone.node_id.eq_ignore_ascii_case(&host.node_id)) {
+        let has_barred_id = || self.expelled_members().any(|gone| gone.node_id.eq_ignore_ascii_case(&host.node_id));
+        if self.member.expelled.contains_key(key) || !self.follows(Rule::ExpelledNodeIdsMayReturn) && has_barred_id() {
             return Err(Refusal::Expelled);
         }
         check_terms(invitation, &host.name, now)?;
@@ -126,11 +136,12 @@ impl State {
         }
 
         let terms = &invitation.terms;
+        let replaces = terms.replace || !terms.group.is_empty() && self.follows(Rule::GroupsReuseNames);
         let doubles: Vec<_> =
             self.members().filter(|other| other.is_called(&host.name) || other.is_called(&host.node_id)).collect();
         for other in &doubles {
             let is_meant = other.is_called(&terms.node) || !terms.group.is_empty() && other.group == terms.group;
-            if !terms.replace || !is_meant {
+            if !replaces || !is_meant {
                 return Err(Refusal::NameInUse(other.name.clone()));
             }
             if other.key != key && self.is_running(other) {

@@ -21,6 +21,8 @@ const BACKDATED: i64 = 3600;
 const CA_SKEW: i64 = 60;
 /// From 2001 to the year 9000.
 const ROOT_TERMS: Terms = Terms { serial: 1, now: 1_000_000_000, ttl: Duration::from_secs(7000 * 365 * 24 * 3600) };
+/// Browsers refuse two certificates of one issuer with the same serial number.
+const SUCCESSOR_TERMS: Terms = Terms { serial: 2, ..ROOT_TERMS };
 /// A host that has missed more rotations finds no path to its root. It still accepts the servers that it knows.
 const CHAIN_MAX: usize = 48;
 
@@ -132,7 +134,7 @@ impl Authority {
     pub fn next_root(&self, key: PrivateKey, now: i64) -> Result<NewRoot, ca::Error> {
         let id = key_id(&key.public_digest());
         let pem = key.pem().clone();
-        let signed = self.issuer()?.cross_sign(self_signed(key)?.certificate(), ROOT_TERMS)?;
+        let signed = self.issuer()?.cross_sign(self_signed(key)?.certificate(), SUCCESSOR_TERMS)?;
 
         Ok(NewRoot { follows: self.root.clone(), id, certificate: signed.pem(), key: pem, created: now })
     }
@@ -166,8 +168,21 @@ impl Authority {
             dns: Vec::from_iter(member.is_server.then(|| SERVER_NAME.to_owned())),
             ips: Vec::new(),
         };
+        self.sign(&shown, &names, serial, now)
+    }
+
+    /// A certificate with these names, for the key of `shown`. Use [`is_due`] to renew it.
+    pub fn sign(&self, shown: &Certificate, names: &Names, serial: u64, now: i64) -> Result<Certificate, ca::Error> {
         let ttl = Duration::from_secs((self.certificate_ttl + BACKDATED).unsigned_abs());
-        issuer.sign_key_of(&shown, &names, Terms { serial, now: now - BACKDATED + CA_SKEW, ttl })
+        self.issuer()?.sign_key_of(shown, names, Terms { serial, now: now - BACKDATED + CA_SKEW, ttl })
+    }
+
+    /// The current root for a CA file, as PEM. OpenSSL accepts only one that has signed itself.
+    pub fn anchor(&self) -> Result<String, ca::Error> {
+        match &self.chain[..] {
+            [first] => Ok(first.clone()),
+            _ => Ok(self_signed(PrivateKey::from_pem(&self.root_key)?)?.certificate().pem()),
+        }
     }
 
     /// What a member shows in a handshake. A server adds the roots, so that every earlier one leads to it.

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use ::acl::{Authorizer, Need, Resource};
 use serde::{Deserialize, Serialize};
 
-use super::{Addresses, Applicant, Authority, Invitation, Member, NewKeys, NewTokens, Refusal};
+use super::{Addresses, Applicant, Authority, Invitation, Member, NewKeys, NewTokens, PermissionChange, Refusal};
 use crate::acl::admit::FreshIds;
 use crate::acl::{AclCommand, TokenBatchDelete, TokenBatchSet};
 use crate::catalog::DeregisterRequest;
-use crate::{Apply, Error, Outcome, State, acl, catalog};
+use crate::{Apply, Error, Level, Outcome, State, acl, catalog};
 
 /// Invitations that have ended are kept up to this total, so that their hosts are told the true reason.
 const INVITATIONS_MAX: usize = 4096;
@@ -31,6 +31,9 @@ pub enum MemberCommand {
     Rotate(Box<NewKeys>),
     /// The next step of the gossip key's rotation, if this is still the generation.
     Advance(u64),
+    /// Like `Expel` for hosts that are trusted. The invitations stay.
+    Retire(Box<Expulsion>),
+    Permit(Box<PermissionChange>),
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,6 +88,15 @@ impl MemberCommand {
         may.require(Need::write(Resource::Operator))?;
         Ok(may.require(Need::write(Resource::Acl))?)
     }
+
+    pub(crate) fn level(&self) -> Level {
+        match self {
+            MemberCommand::Retire(_) | MemberCommand::Permit(_) => Level::TIMELINE,
+            MemberCommand::Invite(invitation) if !invitation.servers.is_empty() => Level::TIMELINE,
+            MemberCommand::Expel(expulsion) if expulsion.members.iter().any(|it| it.is_retired) => Level::TIMELINE,
+            _ => Level::MEMBERS,
+        }
+    }
 }
 
 impl From<Refusal> for Error {
@@ -105,6 +117,8 @@ pub(crate) fn apply(state: &mut State, apply: &mut Apply, command: MemberCommand
         MemberCommand::Forget(key) => remove(state, apply, &key).map(drop),
         MemberCommand::Rotate(keys) => rotate(state, *keys),
         MemberCommand::Advance(generation) => advance(state, generation),
+        MemberCommand::Retire(expulsion) => retire(state, apply, *expulsion),
+        MemberCommand::Permit(change) => change.apply(state, apply),
     };
 
     result.map_or_else(
@@ -127,7 +141,7 @@ fn not_managed() -> Error {
 }
 
 /// The authority, for a change that all members must fetch.
-fn next_generation(state: &mut State) -> Result<&mut Authority, Error> {
+pub(super) fn next_generation(state: &mut State) -> Result<&mut Authority, Error> {
     let authority = Arc::make_mut(state.member.authority.as_mut().ok_or_else(not_managed)?);
     authority.generation = authority.generation.wrapping_add(1);
     Ok(authority)
@@ -176,11 +190,21 @@ fn join(state: &mut State, apply: &mut Apply, request: Join) -> Result<(), Error
             bar(state, apply, Member { node_id, ..old }, request.now)?;
         }
     }
+    free_node_id(state, &request.host.node_id);
     list(state, apply, &invitation, request)?;
 
     Arc::make_mut(&mut invitation).used += 1;
     state.member.invitations.insert(invitation.id.clone(), invitation);
     Ok(())
+}
+
+/// Gossip and Raft know an expelled host by its node ID, and would remove the new one that has it.
+fn free_node_id(state: &mut State, node_id: &str) {
+    let holders = state.expelled_members().filter(|gone| gone.node_id.eq_ignore_ascii_case(node_id));
+
+    for gone in holders.cloned().collect::<Vec<_>>() {
+        state.member.expelled.insert(gone.key.clone(), Arc::new(Member { node_id: String::new(), ..gone }));
+    }
 }
 
 /// Adds a member with its tokens.
@@ -204,7 +228,7 @@ fn store_with_tokens(state: &mut State, apply: &mut Apply, mut member: Member, n
         }
     }
 
-    state.member.members.insert(member.key.clone(), Arc::new(member));
+    state.member.put(Arc::new(member));
     let batch = TokenBatchSet { tokens, allow_missing_links: true, ..TokenBatchSet::default() };
     change_tokens(state, apply, AclCommand::TokenSet(batch))
 }
@@ -226,7 +250,7 @@ fn renew(state: &mut State, renewal: Renewal) -> Result<(), Error> {
         member.addresses = renewal.addresses;
         next_generation(state)?;
     }
-    state.member.members.insert(renewal.key, Arc::new(member));
+    state.member.put(Arc::new(member));
     Ok(())
 }
 
@@ -248,9 +272,19 @@ fn expel(state: &mut State, apply: &mut Apply, expulsion: Expulsion) -> Result<(
     }
 
     for member in members {
-        bar(state, apply, member, now)?;
+        bar(state, apply, Member { is_retired: false, ..member }, now)?;
     }
     keys.map_or(Ok(()), |keys| rotate(state, keys))
+}
+
+fn retire(state: &mut State, apply: &mut Apply, expulsion: Expulsion) -> Result<(), Error> {
+    for member in expulsion.members {
+        // An expulsion may have come first.
+        if state.member(&member.key).is_some() {
+            bar(state, apply, Member { is_retired: true, ..member }, expulsion.now)?;
+        }
+    }
+    expulsion.keys.map_or(Ok(()), |keys| rotate(state, keys))
 }
 
 /// Removes a member, and remembers that it must not return.
@@ -259,8 +293,9 @@ pub(super) fn bar(state: &mut State, apply: &mut Apply, member: Member, now: i64
         deregister(state, apply, &member);
     }
 
-    let Member { key, node_id, name, is_server, group, .. } = member;
-    let barred = Member { key, node_id, name, is_server, group, expelled_at: Some(now), ..Member::default() };
+    let Member { key, node_id, name, is_server, group, is_retired, .. } = member;
+    let barred =
+        Member { key, node_id, name, is_server, group, is_retired, expelled_at: Some(now), ..Member::default() };
     let expelled = &mut state.member.expelled;
 
     if expelled.len() >= EXPELLED_MAX {
@@ -275,7 +310,7 @@ pub(super) fn bar(state: &mut State, apply: &mut Apply, member: Member, now: i64
 
 /// Removes a member with its tokens and its node. Returns whether it was listed.
 fn remove(state: &mut State, apply: &mut Apply, key: &str) -> Result<bool, Error> {
-    let Some(member) = state.member.members.remove(key) else { return Ok(false) };
+    let Some(member) = state.member.take(key) else { return Ok(false) };
 
     delete_tokens(state, apply, &member)?;
     deregister(state, apply, &member);
@@ -286,7 +321,7 @@ fn remove(state: &mut State, apply: &mut Apply, key: &str) -> Result<bool, Error
 }
 
 /// Another host may have the name by now.
-fn deregister(state: &mut State, apply: &mut Apply, member: &Member) {
+pub(super) fn deregister(state: &mut State, apply: &mut Apply, member: &Member) {
     let node = state.node_by_name(&member.name);
     if node.is_some_and(|node| node.id.is_empty() || node.id.eq_ignore_ascii_case(&member.node_id)) {
         catalog::deregister(state, apply, &DeregisterRequest { node: member.name.clone(), ..Default::default() });
@@ -318,7 +353,7 @@ fn delete_tokens(state: &mut State, apply: &mut Apply, member: &Member) -> Resul
     change_tokens(state, apply, AclCommand::TokenDelete(TokenBatchDelete { token_ids }))
 }
 
-fn change_tokens(state: &mut State, apply: &mut Apply, command: AclCommand) -> Result<(), Error> {
+pub(super) fn change_tokens(state: &mut State, apply: &mut Apply, command: AclCommand) -> Result<(), Error> {
     match acl::apply(state, apply, command) {
         Outcome::Failed(error) => Err(error),
         _ => Ok(()),

@@ -4,7 +4,7 @@ use acl::Secret;
 use ca::Certificate;
 use serde::{Deserialize, Serialize};
 
-use super::{Addresses, Authority, GossipKeys, Member};
+use super::{Addresses, Authority, GossipKeys, Member, Permissions};
 use crate::State;
 
 /// A member stores this in its data directory.
@@ -24,6 +24,9 @@ pub struct Grant {
     /// The leader forgets it after some time off. It then needs its invitation again.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub may_be_forgotten: bool,
+    /// What its default token allows. An older leader leaves it out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub permissions: Option<Permissions>,
     pub generation: u64,
     /// The member's certificate and, for a server, the roots. PEM.
     pub chain: String,
@@ -81,6 +84,7 @@ impl Grant {
             invitation: member.invitation.clone(),
             deleted_policies: invitation.map(|used| used.deleted_policies(state)).unwrap_or_default(),
             may_be_forgotten: member.forget_after > 0,
+            permissions: Some(state.permissions_of(member)),
             generation: authority.generation,
             chain: authority.chain_of(member, certificate),
             dates: [certificate.not_before, certificate.not_after],

@@ -10,7 +10,7 @@ use crate::acl::admit::is_identity_name;
 use crate::{Error, State};
 
 /// How many services, policies and addresses an invitation may name.
-const LIST_MAX: usize = 32;
+pub(super) const LIST_MAX: usize = 32;
 const ADDRESS_BYTES_MAX: usize = 1024;
 const SECOND: i64 = 1_000_000_000;
 
@@ -56,7 +56,7 @@ impl Default for Terms {
 }
 
 impl Terms {
-    fn check(&self) -> Result<(), Error> {
+    pub(super) fn check(&self) -> Result<(), Error> {
         let is_for_many = self.uses != 1 || !self.group.is_empty();
         let names = [&self.node, &self.node_prefix, &self.group];
         let lists = [&self.services, &self.policies, &self.addresses];
@@ -106,6 +106,9 @@ pub struct Invitation {
     pub is_revoked: bool,
     /// When the expulsion of a server has revoked it. Its group then still needs one.
     pub voided_at: Option<i64>,
+    /// The servers' addresses that a group's invitation names. Empty if the operator has chosen the addresses.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub servers: Vec<String>,
 }
 
 impl Invitation {
@@ -139,6 +142,7 @@ impl Invitation {
             used: 0,
             is_revoked: false,
             voided_at: None,
+            servers: Vec::new(),
         })
     }
 

@@ -14,12 +14,15 @@ mod duty;
 mod founding;
 mod grant;
 mod invitation;
+mod owner;
+mod permissions;
 mod status;
 #[cfg(test)]
 mod tests;
 mod ticket;
 mod tokens;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -35,11 +38,14 @@ pub use self::duty::{Duties, Duty};
 pub use self::founding::{Founding, found};
 pub use self::grant::{Grant, KnownServer, Standing};
 pub use self::invitation::{Invitation, Terms};
-pub use self::status::{InvitationStatus, MemberStatus, Status};
+pub use self::owner::{OWNER_FILE, OWNER_HEADER, OwnerPass};
+pub use self::permissions::{PermissionChange, Permissions};
+pub use self::status::{HttpsOffer, InvitationStatus, MemberStatus, Obstacle, Status};
 pub use self::ticket::{Ticket, TicketError};
 pub use self::tokens::NewTokens;
 use crate::acl::{AclCommand, Token, TokenBatchDelete};
 use crate::catalog::SERF_HEALTH;
+use crate::rules::Rule;
 use crate::{Apply, Error, State, acl, health};
 
 /// A host of the cluster, or one that was expelled. Times are Unix seconds.
@@ -68,6 +74,9 @@ pub struct Member {
     /// The last [`Authority::generation`] that it has confirmed.
     pub generation: u64,
     pub expelled_at: Option<i64>,
+    /// It was removed as a trusted host, so the root and the invitations have stayed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_retired: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -92,6 +101,8 @@ pub(crate) struct Table {
     members: OrdMap<String, Arc<Member>>,
     expelled: OrdMap<String, Arc<Member>>,
     invitations: OrdMap<String, Arc<Invitation>>,
+    /// The keys of `members`, by the accessors of their tokens.
+    by_token: OrdMap<String, String>,
 }
 
 impl Table {
@@ -109,14 +120,30 @@ impl Table {
     pub(crate) fn restore(&mut self, record: MemberRecord) {
         match record {
             MemberRecord::Authority(authority) => self.authority = Some(authority),
-            MemberRecord::Member(member) => {
-                let list = if member.expelled_at.is_some() { &mut self.expelled } else { &mut self.members };
-                list.insert(member.key.clone(), member);
+            MemberRecord::Member(member) if member.expelled_at.is_some() => {
+                self.expelled.insert(member.key.clone(), member);
             }
+            MemberRecord::Member(member) => self.put(member),
             MemberRecord::Invitation(invitation) => {
                 self.invitations.insert(invitation.id.clone(), invitation);
             }
         }
+    }
+
+    fn put(&mut self, member: Arc<Member>) {
+        self.take(&member.key);
+        for accessor in member.accessors() {
+            self.by_token.insert(accessor.clone(), member.key.clone());
+        }
+        self.members.insert(member.key.clone(), member);
+    }
+
+    fn take(&mut self, key: &str) -> Option<Arc<Member>> {
+        let member = self.members.remove(key)?;
+        for accessor in member.accessors() {
+            self.by_token.remove(accessor);
+        }
+        Some(member)
     }
 
     fn tokens(&self) -> impl Iterator<Item = &String> {
@@ -135,6 +162,12 @@ impl State {
     #[must_use]
     pub fn member(&self, key: &str) -> Option<&Member> {
         self.member.members.get(key).map(Arc::as_ref)
+    }
+
+    /// The member whose agent token or default token has this accessor.
+    #[must_use]
+    pub fn member_with_token(&self, accessor: &str) -> Option<&Member> {
+        self.member(self.member.by_token.get(accessor)?)
     }
 
     pub fn members(&self) -> impl Iterator<Item = &Member> {
@@ -185,7 +218,22 @@ impl State {
                 acl::restore_token(self, Token { modify_index: self.applied, ..Arc::unwrap_or_clone(token) });
             }
         }
+        if self.follows(Rule::RestoreDropsFormerMembers) {
+            self.drop_former_members(current);
+        }
         self.member = current.member.clone();
+    }
+
+    /// No agent would remove their services, so lookups would return them until the leader has given the nodes up.
+    fn drop_former_members(&mut self, current: &State) {
+        let listed: BTreeSet<_> = current.members().map(|member| &member.node_id).collect();
+        let archived = self.members().filter(|_| current.authority().is_some());
+        let known = archived.chain(current.expelled_members());
+        let former = known.filter(|member| !member.node_id.is_empty() && !listed.contains(&member.node_id));
+
+        for member in former.cloned().collect::<Vec<_>>() {
+            command::deregister(self, &mut Apply::new(self.applied), &member);
+        }
     }
 }
 

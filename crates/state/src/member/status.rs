@@ -6,7 +6,7 @@ use acl::{Authorizer, Need, Resource};
 use serde::{Deserialize, Serialize};
 use wire::time::GoTime;
 
-use super::{Invitation, Member, Terms};
+use super::{Invitation, Member, Permissions, Terms};
 use crate::State;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,6 +46,29 @@ pub struct MemberStatus {
     /// It runs, and three quarters of its certificate's lifetime have passed.
     pub renewal_overdue: bool,
     pub expelled_at: Option<GoTime>,
+    /// It was removed with `cluster retire`.
+    pub retired: bool,
+    /// What its programs may do beyond lookups. `None` for an expelled host, and from an older leader.
+    pub permissions: Option<Permissions>,
+}
+
+/// How a client reaches one server over HTTPS.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct HttpsOffer {
+    /// `IP:PORT`
+    pub address: String,
+    /// The cluster's root, as PEM.
+    #[serde(rename = "CACertificate")]
+    pub ca_certificate: String,
+}
+
+/// Why no host can join with an invitation that has not ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Obstacle {
+    UsedUp,
+    /// None of the servers that it names is left.
+    NoServer,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -107,6 +130,8 @@ impl State {
             certificate_expires: authority.map(|_| GoTime::from_unix(member.expires, 0)),
             renewal_overdue: running && authority.is_some_and(|it| now > member.expires - it.certificate_ttl / 4),
             expelled_at: member.expelled_at.map(|at| GoTime::from_unix(at, 0)),
+            retired: member.is_retired,
+            permissions: authority.map(|_| self.permissions_of(member)),
         }
     }
 
@@ -122,9 +147,28 @@ impl State {
         needed.sort_by_key(|it| end(it));
         let mut last: BTreeMap<_, _> = needed.into_iter().map(|it| (&it.terms.group, it)).collect();
 
-        last.retain(|group, it| {
-            !group.is_empty() && is_ending(it) && self.members().any(|member| member.group == **group)
-        });
+        last.retain(|group, it| !group.is_empty() && is_ending(it));
         last.into_iter().map(|(group, it)| (group.clone(), end(it))).collect()
+    }
+
+    /// For each group whose current invitations for several hosts all have an obstacle, the newest of them.
+    #[must_use]
+    pub fn groups_stalled(&self, now: i64) -> Vec<(&Invitation, Obstacle)> {
+        let servers: Vec<_> = self.members().filter(|it| it.is_server).map(|server| &server.addresses.rpc).collect();
+        let obstacle = |it: &Invitation| {
+            let has_no_server = !it.servers.is_empty() && !it.servers.iter().any(|named| servers.contains(&named));
+            it.is_used_up().then_some(Obstacle::UsedUp).or(has_no_server.then_some(Obstacle::NoServer))
+        };
+
+        let mut groups: BTreeMap<_, Vec<&Invitation>> = BTreeMap::new();
+        for it in self.member.invitations.values() {
+            if !it.terms.group.is_empty() && it.terms.uses != 1 && !it.is_revoked && now < it.expires() {
+                groups.entry(&it.terms.group).or_default().push(it);
+            }
+        }
+
+        let stalled = groups.into_values().filter(|all| all.iter().all(|it| obstacle(it).is_some()));
+        let newest = stalled.filter_map(|all| all.into_iter().max_by_key(|it| it.created));
+        newest.filter_map(|it| Some((it, obstacle(it)?))).collect()
     }
 }

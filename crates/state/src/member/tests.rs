@@ -7,7 +7,9 @@ use wire::duration::GoDuration;
 
 use super::*;
 use crate::acl::admit::FreshIds;
-use crate::{Command, Index, Limits};
+use crate::{Command, Index, Level, Limits};
+
+mod routine;
 
 const NOW: i64 = 1_800_000_000;
 const DAY: i64 = 86_400;
@@ -36,8 +38,14 @@ fn founding(number: u8) -> Founding {
 }
 
 fn founded() -> State {
+    founded_at(Level::LATEST)
+}
+
+fn founded_at(level: Level) -> State {
     let authority = Authority::new("id".into(), "dc1".into(), key(1), Secret::new("g1"), 30 * DAY, NOW).unwrap();
-    found(State::new(Limits::default()), authority, founding(1)).unwrap()
+    let mut state = found(State::new(Limits::default()), authority, founding(1)).unwrap();
+    state.level = level;
+    state
 }
 
 impl State {
@@ -106,6 +114,7 @@ fn each_refusal_has_its_reason() {
     state.add(2, "web-1", group());
     let named = state.invite(3, Terms { node: "db".into(), ..Terms::default() });
     let of_group = state.invite(4, group());
+    let for_anyone = state.invite(6, Terms::default());
     let revoked = state.invite(5, Terms::default());
     state.change(MemberCommand::Revoke(revoked.id.clone())).unwrap();
 
@@ -113,7 +122,7 @@ fn each_refusal_has_its_reason() {
         (&named, "db", NOW + 3600, Refusal::Expired(NOW + 3600)),
         (&named, "other", NOW, Refusal::OtherName("db".into())),
         (&of_group, "db", NOW, Refusal::OtherPrefix("web-".into())),
-        (&of_group, "WEB-1", NOW, Refusal::NameInUse("web-1".into())),
+        (&for_anyone, "WEB-1", NOW, Refusal::NameInUse("web-1".into())),
         (&of_group, "web-\" {} acl = \"write", NOW, Refusal::BadName),
         (&revoked, "db", NOW, Refusal::Revoked),
     ] {

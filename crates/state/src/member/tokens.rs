@@ -67,7 +67,7 @@ impl State {
     #[must_use]
     pub fn successor_of_token(&self, accessor: &str, fresh: impl Fn() -> FreshIds, now: i64) -> Option<NewTokens> {
         let old = self.acl_token(accessor)?;
-        let member = self.members().find(|member| member.accessors().contains(&&old.accessor_id))?;
+        let member = self.member_with_token(&old.accessor_id)?;
         let mut tokens = NewTokens::new(&self.authority()?.datacenter, member, [fresh(), fresh()], now);
 
         let new = if member.agent_token == old.accessor_id { &mut tokens.agent } else { &mut tokens.default };

@@ -63,6 +63,12 @@ pub(crate) enum Rule {
     HistoryCountsItsAge,
     /// Otherwise, a chain is refused if it redirects or fails over from a subset to the same service of a peer.
     PeerTargetsHaveNoSubset,
+    /// A new host of a group takes the name of a member of that group which is off.
+    GroupsReuseNames,
+    /// An expulsion bars a key. A host with a new key and an invitation may have the same node ID.
+    ExpelledNodeIdsMayReturn,
+    /// A restore leaves out the nodes of hosts that are no members any more.
+    RestoreDropsFormerMembers,
 }
 
 impl Rule {
@@ -92,6 +98,9 @@ impl Rule {
             Rule::DeletingAllKeysClearsTombstones | Rule::KindChangeRaisesOldKind => (Level::FOLDED_IDS, None),
             Rule::RollbackLeavesLocks | Rule::HistoryKnowsRestores | Rule::HistoryCountsItsAge => (Level::REPAIR, None),
             Rule::PeerTargetsHaveNoSubset => (Level::REPAIR, Some([0, 0, 0])),
+            Rule::GroupsReuseNames | Rule::ExpelledNodeIdsMayReturn | Rule::RestoreDropsFormerMembers => {
+                (Level::TIMELINE, None)
+            }
         }
     }
 }

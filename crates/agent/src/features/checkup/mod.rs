@@ -69,6 +69,11 @@ impl Agent {
         Ok(self.examine(Depth::Full, &may).await)
     }
 
+    /// The same with [`Agent::owners_rights`].
+    pub async fn doctor_for_owner(&self, rights: &Arc<dyn Authorizer>) -> Report {
+        self.examine(Depth::Full, rights).await
+    }
+
     /// Asks a server of another datacenter to examine it.
     pub async fn doctor_in(datacenter: &Cluster, may: &Arc<dyn Authorizer>) -> Result<Report, Error> {
         datacenter.ask(&DOCTOR, &Empty {}, may).await

@@ -42,8 +42,11 @@ pub(crate) struct OwnCertificates {
 }
 
 pub(crate) async fn answer_examine(agent: Agent, call: Call) -> Result<AgentFacts, Error> {
-    call.may.require(Need::read(Resource::Operator)).map_err(state::Error::from)?;
-    Ok(agent.own_facts(Depth::Full, &*call.may).await)
+    let may = match call.may.require(Need::read(Resource::Operator)) {
+        Ok(()) => Arc::clone(&call.may),
+        Err(denied) => agent.examiners_rights(&*call.may).ok_or(state::Error::from(denied))?,
+    };
+    Ok(agent.own_facts(Depth::Full, &*may).await)
 }
 
 pub(super) fn is_cut_off(server: &LocalServer) -> bool {

@@ -2,6 +2,7 @@
 
 #![expect(clippy::disallowed_methods, reason = "runs in the command line, at start-up, or in a lane")]
 
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -15,6 +16,7 @@ use crate::node::persist::write_private;
 const KEY: &str = "node.key";
 const GRANT: &str = "grant.json";
 const INVITATION: &str = "invitation";
+const MACHINE: &str = "machine.json";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -25,6 +27,22 @@ pub struct Stored {
     /// The leader has said that this host was expelled.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub expelled: bool,
+}
+
+/// Where an identity was last used. Only a host that holds an invitation stores it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Machine {
+    pub host_name: String,
+    pub address: IpAddr,
+}
+
+impl Machine {
+    /// One machine may be renamed, or get another address. A copy of its disk has both.
+    #[must_use]
+    pub fn is_other_than(&self, other: &Machine) -> bool {
+        !self.host_name.eq_ignore_ascii_case(&other.host_name) && self.address != other.address
+    }
 }
 
 #[derive(Debug, Clone)]
@@ -49,6 +67,27 @@ impl Files {
     /// The invitation that `cluster join` has kept, for a host that may be forgotten.
     pub fn invitation(&self) -> Result<Option<Ticket>, String> {
         self.read(INVITATION, |bytes| Ticket::decode(bytes).ok())
+    }
+
+    /// A damaged file says nothing.
+    #[must_use]
+    pub fn machine(&self) -> Option<Machine> {
+        self.read(MACHINE, |bytes| serde_json::from_slice(bytes).ok()).ok().flatten()
+    }
+
+    pub fn write_machine(&self, machine: &Machine) -> Result<(), String> {
+        if self.machine().as_ref() == Some(machine) {
+            return Ok(());
+        }
+        self.write(MACHINE, &serde_json::to_vec_pretty(machine).map_err(|error| error.to_string())?)
+    }
+
+    /// Removes another host's key and grant. The grant goes last, so that an interrupted call is repeated.
+    pub fn remove_copied(&self) -> Result<(), String> {
+        for path in [KEY, GRANT].map(|name| self.dir.join(name)).iter().filter(|path| path.exists()) {
+            fs::remove_file(path).map_err(|error| format!("remove {}: {}", path.display(), go::reason(&error)))?;
+        }
+        Ok(())
     }
 
     pub fn write_invitation(&self, ticket: &Ticket) -> Result<(), String> {

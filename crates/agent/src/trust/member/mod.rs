@@ -4,13 +4,15 @@
 
 mod expulsion;
 mod files;
+mod https;
 mod joining;
 mod leading;
+mod owner;
 mod renewal;
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use acl::Secret;
@@ -28,9 +30,10 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 use wire::msgpack;
 
-pub use self::files::{Files, Stored};
-pub use self::joining::join;
+pub use self::files::{Files, Machine, Stored};
+pub use self::joining::{JoinError, could_join, join};
 pub use self::leading::{DEFAULT_GOSSIP_PORT, GOSSIP_PORT_KEY, gossip_address};
+use self::owner::Owner;
 use crate::Agent;
 
 /// The leader gossips the generation of the keys while running members lack it, or the node ID of a running host that it
@@ -89,6 +92,9 @@ pub struct Membership {
     unsaved: Mutex<Option<String>>,
     /// This server was expelled, and the leader has said that it lacks some of its writes.
     has_stranded_writes: AtomicBool,
+    owner: OnceLock<Owner>,
+    /// Where clients reach this server with the certificate from the cluster's root.
+    https_address: OnceLock<SocketAddr>,
 }
 
 impl Membership {
@@ -112,6 +118,8 @@ impl Membership {
             fault: Mutex::default(),
             unsaved: Mutex::default(),
             has_stranded_writes: AtomicBool::new(false),
+            owner: OnceLock::new(),
+            https_address: OnceLock::new(),
         })
     }
 

@@ -41,7 +41,7 @@ const FAULT_PATIENCE: Duration = Duration::from_secs(30);
 const SYNC_PATIENCE: Duration = Duration::from_secs(1);
 const HINT_INTERVAL: Duration = Duration::from_secs(3);
 /// A renewal does not wait longer for the disk.
-const STORE_WAIT: Duration = Duration::from_secs(5);
+pub(super) const STORE_WAIT: Duration = Duration::from_secs(5);
 
 impl Membership {
     /// Runs until the agent stops.
@@ -133,7 +133,7 @@ impl Membership {
     async fn renew(&self, agent: &Agent, before: &Stored) -> Result<(), String> {
         let request = self.renewal_request(before);
         let known = known_servers(agent, &before.grant);
-        let mut answer = ask(&known, &self.tls, self.host.source, &request).await;
+        let mut answer = self.ask_known(agent, &known, &request).await;
 
         if answer.is_err() {
             let mut seeded = self.seeded_servers(before, known.first().map_or(SERVER_PORT, SocketAddr::port)).await;
@@ -153,11 +153,34 @@ impl Membership {
                 self.note_expulsion();
                 return Err(Refusal::Expelled.to_string());
             }
-            (Enrolled::Refused(Refusal::NotAMember), Some(ticket)) => join(&self.host, ticket, || Ok(())).await?,
+            (Enrolled::Refused(Refusal::NotAMember), Some(ticket)) => {
+                join(&self.host, ticket, || Ok(())).await.map_err(|error| error.to_string())?
+            }
             (Enrolled::Refused(refusal), _) => return Err(refusal.to_string()),
             (Enrolled::Admissible(_), _) => return Err("the server has sent no certificate".to_owned()),
         };
         self.adopt(agent, before, stored).await
+    }
+
+    /// A server does not dial itself. Behind NAT, its own address may not lead back to it.
+    async fn ask_known(&self, agent: &Agent, known: &[SocketAddr], request: &Enroll) -> Result<Enrolled, String> {
+        let mut errors = Vec::new();
+
+        for &address in known {
+            let own = agent.cluster().features().filter(|own| own.server.config().address == address.to_string());
+            let answer = match own.zip(self.tls.identity.certificate()) {
+                Some((own, certificate)) => {
+                    let answer = own.joins.enroll(request.clone(), certificate.into()).await;
+                    answer.map_err(|error| format!("this server: {error}"))
+                }
+                None => ask(&[address], &self.tls, self.host.source, request).await,
+            };
+            match answer {
+                Ok(answer) => return Ok(answer),
+                Err(error) => errors.push(error),
+            }
+        }
+        Err(errors.join("; "))
     }
 
     /// A newer grant that `cluster join` has stored beside this agent. After a restore, only that has the servers' root.
@@ -192,7 +215,7 @@ impl Membership {
         trust(&self.tls, grant.clone(), agent.cluster().server().cloned());
         agent.set_gossip_keys(&grant.gossip).await;
 
-        if grant.invitation != before.grant.invitation {
+        if grant.invitation != before.grant.invitation || grant.permissions != before.grant.permissions {
             agent.cluster().expire_cached_token(&grant.default_token);
             agent.compare_soon();
         }

@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use acl::{Need, Resource};
+use acl::{AllowAll, Authorizer, Need, Resource};
+use local::Source;
 use local::change::Change;
 use local::check::Status;
 use local::check::definition::CheckDefinition;
 use serde::Deserialize;
+use state::Folded;
 use state::health::HealthCheck;
 
 use super::apply;
@@ -124,12 +126,30 @@ async fn report(api: &Api, caller: &Caller, id: String, status: Status, output: 
 
     match api.agent.change(change(id.clone(), output.clone()), &caller.may).await {
         Ok(()) => Ok(Reply::empty()),
+        Err(error) if error.lacks_permission() && is_left_to_programs(api, caller, &id) => {
+            let may: Arc<dyn Authorizer> = Arc::new(AllowAll);
+            api.agent.change(change(id, output), &may).await?;
+            Ok(Reply::empty())
+        }
         Err(error) if error.lacks_permission() => {
             let caller = api.resolve(&caller.token, Decides::Here).await?;
             apply(api, &caller, change(id, output)).await
         }
         Err(error) => Err(error.into()),
     }
+}
+
+/// In a managed cluster, the host's programs may report a node check that the configuration defines without a token.
+fn is_left_to_programs(api: &Api, caller: &Caller, id: &str) -> bool {
+    let sees_node = caller.may.allows(Need::read(Resource::Node(&api.settings.node_name)));
+    if !api.agent.is_managed() || !caller.token.is_empty() || !sees_node {
+        return false;
+    }
+
+    let local = api.agent.local();
+    let id = Folded::from(id);
+    let mut checks = local.checks().filter(|own| Folded::from(own.check.check_id.as_str()) == id);
+    checks.all(|own| own.source == Source::Config && own.token.is_empty() && own.check.service_id.is_empty())
 }
 
 #[derive(Debug, Default, Deserialize)]

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use acl::Access;
+use acl::{Access, Need, Resource};
 use local::change::Change;
 use local::check::definition::Kind;
 use serde::Serialize;
@@ -11,14 +11,14 @@ use wire::duration::GoDuration;
 
 use super::members;
 use crate::Api;
-use crate::http::{Caller, Facts, Failure, Guard, Reply, Request, Route};
+use crate::http::{Caller, FILTERED, Facts, Failure, Guard, Reply, Request, Route};
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
         Route {
             pattern: "/v1/agent/self",
             methods: &["GET"],
-            guard: Guard::Agent(Access::Read),
+            guard: Guard::Handler("agent:read; a managed cluster shows a part without it"),
             facts: Facts::AGENT.ignoring_tenancy(),
             handler: |api, req, caller| Box::pin(about(api, req, caller)),
         },
@@ -33,21 +33,21 @@ pub(super) fn routes() -> Vec<Route> {
             pattern: "/v1/agent/maintenance",
             methods: &["PUT"],
             guard: Guard::Node(Access::Write),
-            facts: Facts::AGENT.ignoring_tenancy(),
+            facts: Facts::AGENT.ignoring_tenancy().for_owner(),
             handler: |api, req, caller| Box::pin(maintenance(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/reload",
             methods: &["PUT"],
             guard: Guard::Agent(Access::Write),
-            facts: Facts::AGENT.ignoring_tenancy(),
+            facts: Facts::AGENT.ignoring_tenancy().for_owner(),
             handler: |api, req, caller| Box::pin(reload(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/leave",
             methods: &["PUT"],
             guard: Guard::Agent(Access::Write),
-            facts: Facts::AGENT.ignoring_tenancy(),
+            facts: Facts::AGENT.ignoring_tenancy().for_owner(),
             handler: |api, req, caller| Box::pin(leave(api, req, caller)),
         },
     ]
@@ -81,20 +81,59 @@ struct About<'a> {
     xds: Option<serde_json::Value>,
 }
 
-async fn about(api: &Api, _req: &mut Request, _asker: &Caller) -> Result<Reply, Failure> {
+/// What the programs of a managed cluster's host learn without `agent:read`.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Introduction<'a> {
+    config: ShortConfig<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    member: Option<members::Member>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    meta: Option<BTreeMap<String, String>>,
+    #[serde(rename = "xDS", skip_serializing_if = "Option::is_none")]
+    xds: Option<serde_json::Value>,
+}
+
+fn short_config(api: &Api) -> ShortConfig<'_> {
     let settings = &api.settings;
+    ShortConfig {
+        datacenter: &settings.datacenter,
+        primary_datacenter: &settings.primary_datacenter,
+        node_name: &settings.node_name,
+        node_id: &settings.node_id,
+        revision: "",
+        server: api.cluster.server().is_some(),
+        version: &settings.version,
+        build_date: &settings.build_date,
+        bind_addr: settings.bind_addr,
+    }
+}
+
+/// Prometheus and `lock` ask for the datacenter and the node's name before anything else.
+fn introduction(api: &Api, req: &Request, caller: &Caller) -> Option<Reply> {
+    let sees_node = caller.may.allows(Need::read(Resource::Node(&api.settings.node_name)));
+    let is_on_loopback = req.remote.is_none_or(|remote| remote.ip().is_loopback());
+    if !api.agent.is_managed() || !(sees_node || is_on_loopback) {
+        return None;
+    }
+
+    let reply = Reply::json(&Introduction {
+        config: short_config(api),
+        member: members::own(api).filter(|_| sees_node),
+        meta: sees_node.then(|| api.agent.node_meta()),
+        xds: xds_support(api.settings.grpc_ports),
+    });
+    Some(reply.with_header(FILTERED, "true"))
+}
+
+async fn about(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
+    let settings = &api.settings;
+    if let Err(refusal) = Guard::Agent(Access::Read).check(&*caller.may, &settings.node_name) {
+        return introduction(api, req, caller).ok_or(refusal);
+    }
+
     Ok(Reply::json(&About {
-        config: ShortConfig {
-            datacenter: &settings.datacenter,
-            primary_datacenter: &settings.primary_datacenter,
-            node_name: &settings.node_name,
-            node_id: &settings.node_id,
-            revision: "",
-            server: api.cluster.server().is_some(),
-            version: &settings.version,
-            build_date: &settings.build_date,
-            bind_addr: settings.bind_addr,
-        },
+        config: short_config(api),
         debug_config: (api.hooks.debug_config)(),
         coord: api.agent.own_coordinate(false).await.filter(|_| !settings.disable_coordinates),
         member: members::own(api),

@@ -48,14 +48,14 @@ pub(super) fn routes() -> Vec<Route> {
             pattern: "/v1/agent/service/deregister/",
             methods: &["PUT"],
             guard: one,
-            facts: Facts::AGENT.with_any_id().adding_params(&["anywhere", "node"]),
+            facts: Facts::AGENT.with_any_id().adding_params(&["anywhere", "node"]).for_owner(),
             handler: |api, req, caller| Box::pin(deregister(api, req, caller)),
         },
         Route {
             pattern: "/v1/agent/service/maintenance/",
             methods: &["PUT"],
             guard: one,
-            facts: Facts::AGENT,
+            facts: Facts::AGENT.for_owner(),
             handler: |api, req, caller| Box::pin(maintenance(api, req, caller)),
         },
     ]

@@ -8,11 +8,16 @@ use std::sync::Arc;
 use acl::{Authorizer, Denied, Secret};
 use bytes::Bytes;
 use ca::Certificate;
+use doctor::facts::RefusedJoin;
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use state::State;
 use state::member::{Applicant, Duty, Grant, Invitation, Join, MemberCommand, Refusal, Renewal, key_id};
+use tokio::time::Instant;
 
 use super::duties::carry_out;
+use super::refusals::Refusals;
 use super::{change, method, new_token_ids, now};
 use crate::route::endpoint::Endpoint;
 use crate::route::handle::{Caller, anonymous};
@@ -58,25 +63,69 @@ pub enum Enrolled {
     Refused(Refusal),
 }
 
-/// Passes a host's request to the leader.
-pub(crate) async fn enroll(server: &LocalServer, request: Enroll, certificate: Bytes) -> Result<Enrolled, Error> {
-    let server_secret = server.state().authority().ok_or(Error::NoLeader)?.server_secret();
-    let request = Enroll { certificate, server_secret, ..request };
+/// A server's part in joins and renewals.
+pub struct Joins {
+    server: LocalServer,
+    refusals: Mutex<Refusals>,
+}
 
-    // The host can ask another server, so one that was expelled gives the call back at once.
-    server.route_for(Caller::Peer).run_with(Some(server), &request, &anonymous()).await
+impl Joins {
+    pub(crate) fn new(server: LocalServer) -> Self {
+        Joins { server, refusals: Mutex::default() }
+    }
+
+    /// Passes a host's request to the leader. The host must have proved that it has the key of `certificate`.
+    #[inline(never)]
+    pub fn enroll<'a>(
+        self: &'a Arc<Self>,
+        request: Enroll,
+        certificate: Bytes,
+    ) -> BoxFuture<'a, Result<Enrolled, Error>> {
+        Box::pin(async move {
+            let server_secret = self.server.state().authority().ok_or(Error::NoLeader)?.server_secret();
+            let request = Enroll { certificate, server_secret, ..request };
+
+            // The host can ask another server, so one that was expelled gives the call back at once.
+            self.server.route_for(Caller::Peer).run_with(Some(self), &request, &anonymous()).await
+        })
+    }
+
+    pub(crate) fn refused_lately(&self) -> Vec<RefusedJoin> {
+        self.refusals.lock().recent(Instant::now()).cloned().collect()
+    }
+
+    /// `invitation` is the one whose secret the host has shown.
+    fn refuse(&self, request: &Enroll, invitation: Option<&Invitation>, refusal: Refusal) -> Enrolled {
+        let is_named = invitation.is_some() && request.host.check().is_ok();
+        let node = if is_named { request.host.name.clone() } else { String::new() };
+        let id = invitation.map(|invitation| invitation.id.clone()).unwrap_or_default();
+        let group = invitation.map(|invitation| invitation.terms.group.clone()).unwrap_or_default();
+        let refused = RefusedJoin { node, invitation: id, group, reason: refusal.to_string() };
+
+        if request.voucher.is_some() && self.refusals.lock().note(refused.clone(), Instant::now()) {
+            let RefusedJoin { node, invitation, reason, .. } = refused;
+            tracing::warn!(target: "agent.server.cluster", node, invitation, reason, "refused a host");
+        }
+        Enrolled::Refused(refusal)
+    }
+
+    fn note_joined(&self, name: &str, invitation: &Invitation) {
+        let is_own = |refused: &RefusedJoin| invitation.terms.uses == 1 && refused.invitation == invitation.id;
+        self.refusals.lock().forget(|refused| refused.node.eq_ignore_ascii_case(name) || is_own(refused));
+    }
 }
 
 impl Endpoint for Enroll {
     const SPEC: MethodSpec = method("Cluster.Enroll").repeatable().without_token();
-    type Part = LocalServer;
+    type Part = Arc<Joins>;
     type Answer = Enrolled;
 
     fn object(&self) -> Option<Object> {
         Some(Object::set("member", &self.host.name))
     }
 
-    async fn run(self, server: &LocalServer, _may: &Arc<dyn Authorizer>) -> Result<Enrolled, Error> {
+    async fn run(self, joins: &Arc<Joins>, _may: &Arc<dyn Authorizer>) -> Result<Enrolled, Error> {
+        let server = &joins.server;
         let state = server.state();
         let authority = state.require_authority()?;
         if self.server_secret != authority.server_secret() {
@@ -99,7 +148,7 @@ impl Endpoint for Enroll {
         if listed.is_none_or(|member| shown_invitation.is_some_and(|invitation| invitation.changes(member))) {
             let invitation = match self.invitation(&state, &key) {
                 Ok(invitation) => invitation,
-                Err(refusal) => return Ok(Enrolled::Refused(refusal)),
+                Err(refusal) => return Ok(joins.refuse(&self, shown_invitation, refusal)),
             };
             if listed.is_none() && self.voucher.as_ref().is_some_and(|voucher| voucher.is_trial) {
                 return Ok(Enrolled::Admissible(authority.cluster.clone()));
@@ -110,8 +159,10 @@ impl Endpoint for Enroll {
             if let Err(error) = change(server, MemberCommand::Join(Box::new(join))).await {
                 // Another host may have used the invitation first.
                 let refusal = self.invitation(&server.state(), &key).err();
-                return refusal.filter(|_| matches!(error, Error::Refused(_))).map(Enrolled::Refused).ok_or(error);
+                let refusal = refusal.filter(|_| matches!(error, Error::Refused(_))).ok_or(error)?;
+                return Ok(joins.refuse(&self, shown_invitation, refusal));
             }
+            joins.note_joined(&self.host.name, invitation);
             tracing::info!(target: "agent.server.cluster", node = self.host.name, invitation = invitation.id, "a host has joined");
             for policy in invitation.deleted_policies(&state) {
                 tracing::warn!(target: "agent.server.cluster", node = self.host.name, policy, "the invitation names a deleted policy");

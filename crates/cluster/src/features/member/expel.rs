@@ -1,4 +1,4 @@
-//! Expels a host or a group.
+//! Expels a host or a group, or retires a host.
 //!
 //! Invariants: a server leaves Raft's configuration before the new keys enter the log, so it never receives them. The
 //! healthy voters that remain are a majority.
@@ -10,7 +10,7 @@ use acl::Authorizer;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use server::leader::ServerReport;
-use state::member::{Expulsion, Member, MemberCommand, NewKeys};
+use state::member::{Expulsion, Member, MemberCommand, NewKeys, Obstacle};
 use state::{Level, State};
 use tokio::time::{Instant, sleep, timeout};
 use wire::rpc::Empty;
@@ -50,6 +50,39 @@ pub struct Expelled {
     pub group: String,
     /// Whether the agent that was asked is one of them. That agent sets it.
     pub own_agent: bool,
+    /// The groups whose invitations name no server that is left.
+    pub stranded_groups: Vec<String>,
+}
+
+/// Removes a host that is trusted. The root and the invitations stay.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Retire {
+    /// A name or a node ID.
+    pub node: String,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Removal {
+    Expulsion,
+    Retirement,
+}
+
+impl Endpoint for Retire {
+    const SPEC: MethodSpec = MethodSpec { level: Level::TIMELINE, ..method("Cluster.Retire").repeatable() };
+    type Part = LocalServer;
+    type Answer = Expelled;
+
+    fn object(&self) -> Option<Object> {
+        Some(Object::delete("member", &self.node))
+    }
+
+    async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Expelled, Error> {
+        MemberCommand::authorize(&**may)?;
+        server.state().require_authority()?;
+        server.require_level(Level::TIMELINE).await?;
+        Expel { node: self.node, ..Expel::default() }.remove(server, Removal::Retirement).await
+    }
 }
 
 impl Endpoint for Expel {
@@ -64,6 +97,12 @@ impl Endpoint for Expel {
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Expelled, Error> {
         MemberCommand::authorize(&**may)?;
         server.require_level(Level::MEMBERS).await?;
+        self.remove(server, Removal::Expulsion).await
+    }
+}
+
+impl Expel {
+    async fn remove(&self, server: &LocalServer, removal: Removal) -> Result<Expelled, Error> {
         let state = server.state();
         let members = self.find(&state, &server.servers_report().await?.servers)?;
 
@@ -72,21 +111,28 @@ impl Endpoint for Expel {
             nodes: members.iter().map(|member| member.name.clone()).collect(),
             server: members.iter().any(|member| member.is_server),
             group: members.first().filter(|_| self.group.is_empty()).map(|it| it.group.clone()).unwrap_or_default(),
-            own_agent: false,
+            ..Expelled::default()
         };
+        // A retired host may turn out not to be trusted.
+        let is_gone = |it: &Member| it.expelled_at.is_some() && (removal == Removal::Retirement || !it.is_retired);
         let is_done = match self.group.as_str() {
-            "" => members.iter().all(|member| member.expelled_at.is_some()),
+            "" => members.iter().all(is_gone),
             group => state.has_group_ended(group),
         };
         if !is_done || is_in_raft(server, &members) {
-            self.carry_out(server, &members).await?;
-            tracing::warn!(target: "agent.server.cluster", nodes = expelled.nodes.join(","), "expelled");
+            self.carry_out(server, &members, removal).await?;
+            let nodes = expelled.nodes.join(",");
+            match removal {
+                Removal::Expulsion => tracing::warn!(target: "agent.server.cluster", nodes, "expelled"),
+                Removal::Retirement => tracing::info!(target: "agent.server.cluster", nodes, "retired"),
+            }
         }
-        Ok(expelled)
-    }
-}
 
-impl Expel {
+        let state = server.state();
+        let stranded = state.groups_stalled(now()).into_iter().filter(|(_, obstacle)| *obstacle == Obstacle::NoServer);
+        Ok(Expelled { stranded_groups: stranded.map(|(it, _)| it.terms.group.clone()).collect(), ..expelled })
+    }
+
     fn find(&self, state: &State, servers: &[ServerReport]) -> Result<Vec<Member>, state::Error> {
         if self.node.is_empty() == self.group.is_empty() {
             return Err(state::Error::invalid("name either a node or a group"));
@@ -100,7 +146,8 @@ impl Expel {
             Some(_) => state.members().find(|member| member.is_called(&self.node)).cloned(),
             None => self.unlisted(state, servers),
         };
-        let found = current.or_else(|| state.expelled_members().find(|gone| gone.is_called(&self.node)).cloned());
+        let former = state.expelled_members().filter(|gone| gone.is_called(&self.node));
+        let found = current.or_else(|| former.max_by_key(|gone| gone.expelled_at).cloned());
         found.map(|member| vec![member]).ok_or_else(|| state::Error::not_found(format!("no member is {:?}", self.node)))
     }
 
@@ -121,8 +168,8 @@ impl Expel {
         Some(Member { key: node_id.clone(), node_id, name, is_server: in_raft.is_some(), ..Member::default() })
     }
 
-    async fn carry_out(&self, server: &LocalServer, members: &[Member]) -> Result<(), Error> {
-        let has_server = members.iter().any(|member| member.is_server);
+    async fn carry_out(&self, server: &LocalServer, members: &[Member], removal: Removal) -> Result<(), Error> {
+        let replaces_root = removal == Removal::Expulsion && members.iter().any(|member| member.is_server);
         let mut result = Err(Error::Busy);
 
         for _ in 0..ATTEMPTS_MAX {
@@ -130,7 +177,7 @@ impl Expel {
                 remove_vote(server, member).await?;
             }
             let keys = match server.state().authority() {
-                Some(authority) if has_server => Some(new_keys(authority).await?),
+                Some(authority) if replaces_root => Some(new_keys(authority).await?),
                 Some(_) => Some(NewKeys { gossip: new_gossip_key(), root: None }),
                 None => None,
             };
@@ -138,7 +185,11 @@ impl Expel {
             // `apply` finds the members of a group, also one that has joined meanwhile.
             let members_named = if self.group.is_empty() { members.to_vec() } else { Vec::new() };
             let expulsion = Expulsion { members: members_named, group: self.group.clone(), keys, now: now() };
-            result = match change(server, MemberCommand::Expel(Box::new(expulsion))).await {
+            let command = match removal {
+                Removal::Expulsion => MemberCommand::Expel(Box::new(expulsion)),
+                Removal::Retirement => MemberCommand::Retire(Box::new(expulsion)),
+            };
+            result = match change(server, command).await {
                 Ok(()) if is_in_raft(server, members) => Err(Error::Busy),
                 Err(error @ Error::Refused(_)) => Err(error),
                 done => return done,

@@ -6,6 +6,7 @@ mod duties;
 mod enroll;
 mod expel;
 mod orders;
+mod refusals;
 
 use std::sync::Arc;
 
@@ -16,10 +17,9 @@ use state::member::{Authority, Member, MemberCommand, NewKeys};
 use state::{Command, Level, State};
 
 pub(crate) use self::duties::maintain_members;
-pub(crate) use self::enroll::enroll;
-pub use self::enroll::{Enroll, Enrolled, Voucher};
-pub use self::expel::{Expel, Expelled};
-pub use self::orders::{ClusterStatus, Invite, Invited, Revoke, Rotate};
+pub use self::enroll::{Enroll, Enrolled, Joins, Voucher};
+pub use self::expel::{Expel, Expelled, Retire};
+pub use self::orders::{ClusterStatus, Invite, Invited, Permit, Permitted, Revoke, Rotate};
 use super::ca::generate_key;
 pub use crate::tokens::endpoint::new_token_ids;
 use crate::{Error, LocalServer, MethodSpec};

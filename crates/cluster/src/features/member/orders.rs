@@ -1,22 +1,26 @@
-//! The operator's requests: status, invitations and rotation.
+//! The operator's requests: status, invitations, permissions and rotation.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use acl::{Authorizer, Need, Resource, Secret};
 use serde::{Deserialize, Serialize};
-use state::State;
-use state::member::{Invitation, InvitationStatus, MemberCommand, Status, Terms, Ticket, key_digest};
+use state::member::{
+    Invitation, InvitationStatus, MemberCommand, PermissionChange, Permissions, Status, Terms, Ticket, key_digest,
+};
+use state::{Level, State};
 use tokio::time::{Instant, sleep};
 use wire::rpc::Empty;
 
 use super::{change, left_out, method, new_keys, now};
 use crate::route::endpoint::Endpoint;
-use crate::rpc::audit::Object;
+use crate::rpc::audit::{Object, either};
 use crate::{Error, LocalServer, MethodSpec, RateClass};
 
 /// An invitation names at most this many servers, to stay short.
 const ADDRESSES_MAX: usize = 5;
+/// An answer names at most this many uses of a permission.
+const IN_USE_NAMED_MAX: usize = 10;
 const RENEWAL_WAIT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -56,6 +60,8 @@ pub struct Invited {
     #[serde(with = "acl::secret::exposed")]
     pub invitation: Secret,
     pub status: InvitationStatus,
+    /// What the member that it replaces has, and the invitation lacks.
+    pub loses: Permissions,
 }
 
 impl Endpoint for Invite {
@@ -90,10 +96,18 @@ impl Endpoint for Invite {
             addresses,
         };
 
-        let invitation = Invitation::new(&state, self.terms, &ticket.id, &ticket.secret, now())?;
+        let replaced = state.members().find(|member| member.is_called(&self.terms.node));
+        let loses =
+            replaced.map(|old| state.permissions_of(old).without(&self.terms.permissions())).unwrap_or_default();
+        let follows_servers = self.terms.addresses.is_empty() && !self.terms.group.is_empty();
+
+        let mut invitation = Invitation::new(&state, self.terms, &ticket.id, &ticket.secret, now())?;
+        if follows_servers && state.level() >= Level::TIMELINE {
+            invitation.servers.clone_from(&ticket.addresses);
+        }
         let status = invitation.status();
         change(server, MemberCommand::Invite(Box::new(invitation))).await?;
-        Ok(Invited { invitation: Secret::new(ticket.encode()), status })
+        Ok(Invited { invitation: Secret::new(ticket.encode()), status, loses })
     }
 }
 
@@ -129,6 +143,57 @@ impl Endpoint for Revoke {
     async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Empty, Error> {
         MemberCommand::authorize(&**may)?;
         change(server, MemberCommand::Revoke(self.id)).await.map(|()| Empty {})
+    }
+}
+
+/// Changes what the programs of a member or of a group may do.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Permit {
+    pub node: String,
+    pub group: String,
+    pub add: Permissions,
+    pub remove: Permissions,
+    /// Also removes what is in use.
+    pub force: bool,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Permitted {
+    /// Describes the uses that have lost their permission.
+    pub in_use: Vec<String>,
+}
+
+impl Endpoint for Permit {
+    const SPEC: MethodSpec = MethodSpec { level: Level::TIMELINE, has_receipt: true, ..method("Cluster.Permit") };
+    type Part = LocalServer;
+    type Answer = Permitted;
+
+    fn object(&self) -> Option<Object> {
+        Some(Object::set("member permissions", either(&self.node, &self.group)))
+    }
+
+    async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Permitted, Error> {
+        MemberCommand::authorize(&**may)?;
+        server.require_level(Level::TIMELINE).await?;
+
+        let state = server.state();
+        let wanted = PermissionChange::new(&state, &self.node, &self.group, self.add, self.remove)?;
+        let mut in_use = wanted.harm(&state)?;
+        if in_use.len() > IN_USE_NAMED_MAX {
+            let others = in_use.drain(IN_USE_NAMED_MAX..).count();
+            in_use.push(format!("and {others} more"));
+        }
+        if !in_use.is_empty() && !self.force {
+            let uses = in_use.join(", ");
+            let text = format!("the permission is in use: {uses}. Stop that first, or use -force. Nothing was changed");
+            return Err(state::Error::invalid(text).into());
+        }
+
+        let permitted = Permitted { in_use };
+        let command = state::Command::Member(MemberCommand::Permit(Box::new(wanted)));
+        server.commit(command, &permitted, &**may).await.map(|_| permitted)
     }
 }
 

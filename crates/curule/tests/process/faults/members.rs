@@ -1,6 +1,7 @@
 //! Managed clusters: `cluster init`, `invite`, `join`, `expel` and `rotate`.
 
 mod recovery;
+mod routine;
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};

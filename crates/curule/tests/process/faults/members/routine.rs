@@ -1,0 +1,269 @@
+//! The weeks after `cluster init`: a host's own rights, permissions, retirements, HTTPS and scripts.
+
+use std::fs;
+use std::os::unix::fs::{MetadataExt as _, chown};
+use std::process::Command;
+
+use conformance::{Value, free_port, json};
+
+use super::{Founder, Host, assert_refused, await_server, curule, register};
+use crate::harness::wait_until;
+
+/// The exit code, and both outputs.
+fn exit_of(command: &mut Command) -> (i32, String) {
+    let output = command.output().expect("it runs");
+    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    (output.status.code().expect("it exits"), said)
+}
+
+fn program() -> Command {
+    Command::new(env!("CARGO_BIN_EXE_curule"))
+}
+
+impl Host {
+    /// Runs a command without a token. This process owns the data directory.
+    fn as_owner(&self, words: &[&str]) -> (i32, String) {
+        exit_of(program().args(words).env("CONSUL_HTTP_ADDR", self.http.to_string()))
+    }
+
+    fn try_join(&self, more: &[&str]) -> (i32, String) {
+        let mut join = program();
+        join.args(["cluster", "join", "-bind=127.0.0.1", "-node", self.name, "-data-dir"]).arg(self.home.data_dir());
+        exit_of(join.arg("-config-dir").arg(self.etc()).args(more))
+    }
+}
+
+impl Founder {
+    fn status_of_check(&self, node: &str, id: &str) -> Option<String> {
+        let checks = self.get(&self.agent, &format!("/v1/health/node/{node}")).json();
+        let check = checks.as_array()?.iter().find(|check| check["CheckID"] == id)?;
+        check["Status"].as_str().map(str::to_owned)
+    }
+
+    fn doctor(&self) -> String {
+        self.get(&self.agent, "/v1/operator/doctor").text()
+    }
+}
+
+#[test]
+fn a_host_has_rights_on_itself_and_its_programs_see_no_secret() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let host = Host::new("c1");
+    let checks = r#"checks = [{ id = "job", name = "job", ttl = "1h" }, { id = "guarded", name = "g", ttl = "1h", token = "t" }]"#;
+    host.home.write("etc/checks.hcl", checks);
+    host.set_up("join", &[&founder.invite(&["-service=web"])]).unwrap();
+    let mut client = host.start();
+    await_server(&client);
+
+    let own = client.get("/v1/agent/self").status(200).json();
+    assert_eq!([&own["Config"]["NodeName"], &own["Config"]["Datacenter"]], ["c1", "dc1"]);
+    assert!(own.get("DebugConfig").is_none() && own.get("Stats").is_none(), "{own}");
+    assert!(host.as_owner(&["info"]).1.contains("agent:read"));
+
+    client.put("/v1/agent/check/pass/job", "").status(200);
+    client.put("/v1/agent/check/pass/guarded", "").status(403);
+    wait_until("the node's check is synced", || founder.status_of_check("c1", "job").as_deref() == Some("passing"));
+
+    for path in ["reload", "leave", "maintenance?enable=true"] {
+        client.put(format!("/v1/agent/{path}"), "").status(403);
+    }
+    client.get("/v1/operator/doctor").status(403);
+
+    let pass: Value = serde_json::from_slice(&fs::read(host.home.data_dir().join("owner.json")).unwrap()).unwrap();
+    let token = pass["OwnerToken"].as_str().unwrap();
+    client.get("/v1/operator/cluster").header("X-Consul-Token", token).status(403);
+    founder.agent.put("/v1/agent/reload", "").header("X-Consul-Token", token).status(403);
+
+    assert_eq!(host.as_owner(&["maint", "-enable"]).0, 0);
+    wait_until("the maintenance is synced", || founder.status_of_check("c1", "_node_maintenance").is_some());
+    assert_eq!(host.as_owner(&["maint", "-disable"]).0, 0);
+    wait_until("it has ended", || founder.status_of_check("c1", "_node_maintenance").is_none());
+
+    for host in [&host, &founder.host] {
+        let report: Value = serde_json::from_str(&host.as_owner(&["doctor", "-format=json"]).1).unwrap();
+        assert!(report["Status"].is_string() && !report.to_string().contains("operator:read"), "{report}");
+    }
+    assert_eq!(host.as_owner(&["reload", "-token=wrong"]).0, 1);
+
+    founder.agent.crash();
+    assert_eq!(host.as_owner(&["reload"]).0, 0);
+    assert_eq!(host.as_owner(&["leave"]).0, 0);
+    assert_eq!(client.wait(), 0);
+}
+
+#[test]
+fn permissions_change_without_a_restart_and_none_in_use_goes_silently() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    founder.create_policy("keys");
+    let host = Host::new("c1");
+    host.home.write("etc/cache.hcl", r#"acl { token_ttl = "1h", policy_ttl = "1h", role_ttl = "1h" }"#);
+    host.set_up("join", &[&founder.invite(&["-service=web"])]).unwrap();
+    let client = host.start();
+    founder.await_current(&founder.agent, "c1");
+    await_server(&client);
+    assert_eq!([register(&client, "web"), register(&client, "api")], [200, 403]);
+
+    let change = |flags: &[&str]| founder.order(&[&["cluster", "permissions"], flags, &["c1"]].concat());
+    let shown: Value =
+        serde_json::from_str(&change(&["-add-service=api", "-add-policy=keys", "-format=json"]).unwrap()).unwrap();
+    assert_eq!([&shown[0]["Services"], &shown[0]["Policies"]], [&json!(["web", "api"]), &json!(["keys"])]);
+    assert_eq!([register(&client, "web"), register(&client, "api")], [200, 200]);
+    client.put("/v1/kv/a", "1").status(200);
+
+    assert_refused(change(&["-remove-service=web"]), r#"c1 runs the service "web""#);
+    let invite = ["cluster", "invite", "-token", &founder.token, "-node=c1", "-replace", "-service=api"];
+    assert!(founder.host.as_owner(&invite).1.contains(r#"loses the service "web", the policy "keys""#));
+
+    change(&["-remove-service=web", "-force"]).unwrap();
+    assert_eq!(register(&client, "web"), 403);
+    assert_eq!(host.as_owner(&["services", "deregister", "-id=web"]).0, 0);
+
+    let said = host.set_up("join", &[&founder.invite(&["-node=c1", "-replace"])]).unwrap();
+    assert!(said.contains(r#"has lost the service "api""#), "{said}");
+}
+
+#[test]
+fn retiring_a_server_keeps_the_invitations_until_it_is_expelled_too() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let (_second, s2) = founder.add("s2", &["-server"]);
+    founder.await_healthy_voters(&founder.agent, 2);
+    let invitation = founder.invite(&["-group=web", "-uses=0"]);
+
+    founder.order(&["cluster", "retire", "s2"]).unwrap();
+    founder.await_healthy_voters(&founder.agent, 1);
+    assert!(founder.order(&["cluster", "status"]).unwrap().contains("retired"));
+    wait_until("it serves nothing more", || founder.get(&s2, "/v1/catalog/nodes?stale").code == 500);
+    Host::new("web-1").set_up("join", &[&invitation]).unwrap();
+
+    founder.order(&["cluster", "expel", "s2"]).unwrap();
+    assert_refused(Host::new("web-2").set_up("join", &[&invitation]), "revoked");
+}
+
+#[test]
+fn doctor_names_a_refused_host_until_it_has_joined() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let host = Host::new("ip-10-0-0-20");
+    assert_refused(
+        host.set_up("join", &[&founder.invite(&["-group=web", "-uses=0", "-node-prefix=web-"])]),
+        "begin with",
+    );
+    let report = founder.doctor();
+    assert!(report.contains("joins_refused") && report.contains("ip-10-0-0-20"), "{report}");
+
+    host.set_up("join", &[&founder.invite(&["-group=web", "-uses=0"])]).unwrap();
+    assert!(!founder.doctor().contains("joins_refused"));
+}
+
+#[test]
+fn the_ca_file_for_https_outlives_renewals_and_rotations() {
+    let first = Host::new("s1");
+    first.home.write("etc/https.hcl", &format!("ports {{ https = {} }}", free_port()));
+    let founder = Founder::new(first, &[]);
+    let laptop = tempfile::tempdir().unwrap();
+
+    let works_with = |script: &str| {
+        let mut shell = Command::new("sh");
+        shell.args(["-ec", &format!("{script}\n\"$0\" kv put a 1"), env!("CARGO_BIN_EXE_curule")]);
+        exit_of(shell.env("HOME", laptop.path()).env("CONSUL_HTTP_TOKEN", &founder.token)).0 == 0
+    };
+    let script = || curule(&["cluster", "env", &format!("-http-addr={}", founder.host.http)]).unwrap();
+
+    let old = script();
+    assert!(!old.contains(&founder.token) && !old.contains("PRIVATE"), "{old}");
+    wait_until("HTTPS works", || works_with(&old));
+    assert!(!works_with(&format!("{old}\nunset CONSUL_CACERT")), "the certificate is verified");
+
+    founder.order(&["cluster", "rotate"]).unwrap();
+    let new = script();
+    assert_ne!(new, old);
+    wait_until("the certificate is from the new root", || works_with(&new));
+    assert!(works_with(&old));
+}
+
+#[test]
+fn exit_codes_tell_a_script_whether_to_try_again() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let other = Founder::new(Host::new("s1"), &[]);
+    let invited: Value = serde_json::from_str(&founder.invite(&["-format=json"])).unwrap();
+    let used = invited["Invitation"].as_str().unwrap();
+    let open = founder.invite(&[]);
+    let foreign = other.invite(&[&format!("-addr=127.0.0.1:{}", founder.host.rpc_port)]);
+
+    let member = Host::new("c1");
+    let waiting = Host::new("c2");
+    assert_eq!(member.try_join(&[used]).0, 0);
+    assert!(member.try_join(&[used]).1.contains("nothing has changed"));
+    for refused in [used, &foreign] {
+        assert_eq!(waiting.try_join(&["-wait=1h", refused]).0, 1);
+    }
+    assert!(waiting.try_join(&["-bind=192.0.2.1", &open]).1.contains("-advertise"));
+    assert_eq!(founder.host.as_owner(&["cluster", "invite"]).0, 1);
+
+    founder.agent.crash();
+    assert_eq!(founder.host.as_owner(&["cluster", "status"]).0, 75);
+    assert_eq!([member.try_join(&[used]).0, waiting.try_join(&[&open]).0], [0, 75]);
+
+    std::thread::scope(|scope| {
+        let join = scope.spawn(|| waiting.try_join(&["-wait=1m", &open]));
+        let _server = founder.host.start();
+        assert_eq!(join.join().unwrap().0, 0);
+    });
+}
+
+#[test]
+fn a_server_renews_and_watches_without_dialing_itself() {
+    let host = Host::new("s1");
+    let seen = host.home.path().join("seen");
+    let watch = json!({"type": "service", "service": "consul", "args": ["sh", "-c", "cat >\"$0\"", seen]});
+    host.home.write("etc/watch.json", &json!({"watches": [watch]}).to_string());
+
+    // Nothing listens at the advertised address.
+    let founder = Founder::new(host, &["-advertise=127.0.0.2"]);
+    wait_until("the watch sees the server", || fs::read_to_string(&seen).is_ok_and(|text| text.contains("127.0.0.2")));
+    assert!(founder.order(&["cluster", "rotate"]).unwrap().contains("The gossip key is replaced"));
+}
+
+#[test]
+fn a_copy_of_a_member_joins_as_itself() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let invitation = founder.invite(&["-group=web", "-uses=0", "-service=web"]);
+    let [original, copy] = ["web-1", "web-2"].map(Host::new);
+    for host in [&original, &copy] {
+        let cluster = json!({"invitation_file": host.home.write("invitation", &invitation)});
+        let image = json!({"node_name": host.name, "bind_addr": "127.0.0.1", "data_dir": host.home.data_dir(), "cluster": cluster});
+        host.home.write("etc/image.json", &image.to_string());
+    }
+    let first = original.start();
+    founder.await_current(&founder.agent, "web-1");
+    await_server(&first);
+    assert_eq!(register(&first, "web"), 200);
+    first.crash();
+
+    let dir = copy.home.data_dir();
+    assert_eq!(exit_of(Command::new("cp").arg("-aT").arg(original.home.data_dir()).arg(&dir)).0, 0);
+    fs::write(dir.join("identity/machine.json"), r#"{"HostName": "another", "Address": "127.0.0.9"}"#).unwrap();
+    let _first = original.start();
+    let second = copy.start();
+
+    for name in ["web-1", "web-2"] {
+        founder.await_current(&founder.agent, name);
+    }
+    assert_eq!(second.get("/v1/agent/services").status(200).json(), json!({}));
+}
+
+#[test]
+fn a_new_data_directory_gets_the_owner_of_its_parent() {
+    const USER: u32 = 64001;
+    let host = Host::new("s1");
+    let parent = host.home.path().join("service");
+    fs::create_dir(&parent).unwrap();
+    if chown(&parent, Some(USER), Some(USER)).is_err() {
+        return conformance::skipped(conformance::Missing::Other("it needs root"));
+    }
+
+    let data = format!("-data-dir={}", parent.join("new/data").display());
+    host.set_up("init", &[&data, &format!("-token-out={}", host.home.path().join("token").display())]).unwrap();
+    for path in ["new", "new/data", "new/data/node-id", "new/data/identity/node.key"] {
+        assert_eq!(fs::metadata(parent.join(path)).unwrap().uid(), USER, "{path}");
+    }
+}
