@@ -49,8 +49,9 @@ impl Founder {
 fn a_host_has_rights_on_itself_and_its_programs_see_no_secret() {
     let founder = Founder::new(Host::new("s1"), &[]);
     let host = Host::new("c1");
-    let checks = r#"checks = [{ id = "job", name = "job", ttl = "1h" }, { id = "guarded", name = "g", ttl = "1h", token = "t" }]"#;
-    host.home.write("etc/checks.hcl", checks);
+    let open = json!({"id": "job", "name": "job", "ttl": "1h"});
+    let guarded = json!({"id": "guarded", "name": "guarded", "ttl": "1h", "token": founder.token});
+    host.home.write("etc/checks.json", &json!({"checks": [open, guarded]}).to_string());
     host.set_up("join", &[&founder.invite(&["-service=web"])]).unwrap();
     let mut client = host.start();
     await_server(&client);
