@@ -2,7 +2,7 @@
 # Runs commands that the manual prints for several machines, such as `s1$ curule ...`. A page sources this file.
 # Each host has its own name, address, /etc and /opt, so the commands need no other flags.
 
-declare -A HOSTS
+declare -A HOSTS=()
 
 # Makes the host $1 with the address $2.
 add_host() {
