@@ -4,6 +4,8 @@
 //! client; tokens and passwords are sent in headers only, and are never printed.
 //! Not here: the requests of each command (each concept's `cli.rs`), connecting and TLS (`net`).
 
+mod path;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
@@ -22,12 +24,14 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use net::http_client::{Proxies, Proxy, Url};
 use net::{dial, tls};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode, utf8_percent_encode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use state::member::OWNER_HEADER;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
 use tokio::sync::Mutex;
 
+use self::path::PATH;
+pub use self::path::Path;
 use crate::Environment;
 use crate::credentials::{Secret, is_rereadable, read_token, token, token_file};
 use crate::member::owners_token;
@@ -234,69 +238,6 @@ enum Body {
     /// Can be sent again.
     Whole(Bytes),
     Stream(RequestBody),
-}
-
-/// The path of a request: fixed text, and names given by users.
-///
-/// Invariants: a name cannot lead to another route, whatever it contains. Only fixed text converts into a path
-/// directly; names must go through the methods below, which escape them.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Path {
-    /// Percent-encoded.
-    escaped: String,
-}
-
-impl From<&'static str> for Path {
-    fn from(fixed: &'static str) -> Path {
-        Path { escaped: utf8_percent_encode(fixed, PATH).to_string() }
-    }
-}
-
-impl fmt::Display for Path {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.escaped)
-    }
-}
-
-impl Path {
-    /// Appends a name to a fixed path, which must end with a slash.
-    pub fn to(fixed: &'static str, name: &str) -> Path {
-        Path::from(fixed).with(name)
-    }
-
-    /// Like [`Path::to`], for names such as keys whose parts are separated by slashes. Slashes are not escaped, unless
-    /// a part is `.` or `..` and would lead elsewhere.
-    ///
-    /// Compat: agents merge repeated slashes, so that `a//b` writes the key `a/b`.
-    pub fn to_parts(fixed: &'static str, name: impl AsRef<[u8]>) -> Path {
-        let (mut path, name) = (Path::from(fixed), name.as_ref());
-        if name.split(|octet| *octet == b'/').any(|part| matches!(part, b"." | b"..")) {
-            path.escaped.push_str(&escaped_name(name));
-        } else {
-            path.escaped.extend(percent_encode(name, PATH));
-        }
-        path
-    }
-
-    /// Appends a name.
-    pub fn with(mut self, name: &str) -> Path {
-        self.escaped.push_str(&escaped_name(name.as_bytes()));
-        self
-    }
-
-    /// Appends fixed text.
-    pub fn then(mut self, fixed: &'static str) -> Path {
-        self.escaped.push_str(fixed);
-        self
-    }
-}
-
-fn escaped_name(name: &[u8]) -> String {
-    match name {
-        // Escaped, because path normalization would remove them. Proxies that decode the path first still do.
-        b"." | b".." => "%2E".repeat(name.len()),
-        name => percent_encode(name, NAME).to_string(),
-    }
 }
 
 /// A request to the agent.
@@ -791,25 +732,6 @@ fn tls_refusal(settings: &tls::Settings, error: tls::SettingsError) -> String {
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(30);
 /// How long Go's default client waits for a TLS handshake.
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
-
-/// Characters that are escaped in a path, as in Go.
-const PATH: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'-')
-    .remove(b'_')
-    .remove(b'.')
-    .remove(b'~')
-    .remove(b'$')
-    .remove(b'&')
-    .remove(b'+')
-    .remove(b',')
-    .remove(b'/')
-    .remove(b':')
-    .remove(b';')
-    .remove(b'=')
-    .remove(b'@');
-
-/// The same for a single name, where slashes are escaped, too.
-const NAME: &AsciiSet = &PATH.add(b'/');
 
 /// Characters that are escaped in a query, as in Go. Spaces become `+` afterwards.
 const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');

@@ -1,6 +1,7 @@
 //! `cluster join`: makes this host a member. It can be repeated after any interruption.
 
 use std::io::{BufRead as _, BufReader, Read as _};
+use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use agent::trust::member::JoinError;
@@ -15,6 +16,7 @@ use super::place::{FLAGS, Part, Place, block_on};
 
 /// Far more than an invitation with all its addresses.
 const PASTED_BYTES_MAX: u64 = 1 << 20;
+const CONNECT_WAIT: Duration = Duration::from_secs(2);
 const RETRY: Backoff = Backoff { min: Duration::from_millis(250), max: Duration::from_secs(3) };
 
 const WAIT: Flag = Flag::new(
@@ -110,7 +112,7 @@ fn fetch_grant(
             Err(error @ JoinError::Final(_)) => return Err(error),
             Err(error) => error,
         };
-        if let Some(former) = former.filter(|former| brings_nothing_new(ticket, former)) {
+        if let Some(former) = former.filter(|it| brings_nothing_new(ticket, it) && !may_be_left_out(it)) {
             invocation.io.complain(format_args!("No server has confirmed that this host is still a member: {error}\n"));
             return Ok(former.clone());
         }
@@ -135,6 +137,14 @@ fn brings_nothing_new(ticket: &Ticket, grant: &Grant) -> bool {
         ticket.node.is_empty() && key_id(&ticket.root) == grant.root && ticket.addresses.iter().all(is_known);
 
     grant.invitation == key_id(&ticket.id) || is_ordinary
+}
+
+/// A server that a recovery has left out gets an error from the others. So only their silence says nothing against it.
+fn may_be_left_out(grant: &Grant) -> bool {
+    let others = grant.servers.iter().filter(|server| server.node_id != grant.node_id);
+    let mut addresses = others.filter_map(|server| server.addresses.rpc.parse().ok());
+
+    grant.is_server && addresses.any(|address| TcpStream::connect_timeout(&address, CONNECT_WAIT).is_ok())
 }
 
 fn say_permissions(invocation: &mut Invocation<'_>, grant: &Grant, former: Option<&Grant>, is_used: bool) {
