@@ -67,6 +67,9 @@ const FIELDS: &[(&str, &[(&str, &str)])] = &[
     ("/v1/operator/cluster/invite", &[
         (r#"{"Services":[@]}"#, r#""s#""#),
     ]),
+    ("/v1/operator/cluster/permissions", &[
+        (r#"{"Node":"n","Add":{"Services":[@]}}"#, r#""s#""#),
+    ]),
     ("/v1/session/create", &[
         (r#"{"Node":"n","ServiceChecks":[@]}"#, r#"{"ID":"c#"}"#),
         (r#"{"Node":"n","NodeChecks":[@]}"#, r#""c#""#),
@@ -200,6 +203,7 @@ pub(super) fn request(route: &str, body: &[u8]) -> Vec<u8> {
         "/v1/acl/login" | "/v1/acl/rules/translate" | "/v1/internal/acl/authorize" => ("POST", ""),
         "/v1/acl/oidc/auth-url" | "/v1/acl/oidc/callback" | "/v1/config-parse" => ("POST", ""),
         "/v1/operator/cluster/invite" | "/v1/operator/cluster/expel" => ("POST", ""),
+        "/v1/operator/cluster/permissions" | "/v1/operator/cluster/retire" => ("POST", ""),
         "/v1/discovery-chain/" | "/v1/acl/templated-policy/preview/" => ("POST", "x"),
         "/v1/connect/intentions/exact" => ("PUT", "?source=a&destination=k"),
         "/v1/acl/explain" => ("PUT", "?resource=key&segment=a&access=read"),

@@ -34,6 +34,7 @@ const WITHOUT_SAMPLES: &[&str] = &[
     "/v1/connect/intentions/",
     "/v1/operator/autopilot/configuration",
     "/v1/operator/cluster/expel",
+    "/v1/operator/cluster/retire",
     "/v1/operator/feature/",
     "/v1/operator/keyring",
     "/v1/query/",

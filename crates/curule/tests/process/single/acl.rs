@@ -214,6 +214,10 @@ fn sample_request(method: &str, pattern: &str, known: &CreatedIds) -> SampleRequ
         ("GET", "/v1/operator/cluster") => ask(pattern, "", OtherData),
         ("POST", "/v1/operator/cluster/invite" | "/v1/operator/cluster/rotate") => ask(pattern, "{}", Refused),
         ("POST", "/v1/operator/cluster/expel") => ask(pattern, r#"{"Node": "unknown"}"#, Refused),
+        ("POST", "/v1/operator/cluster/retire" | "/v1/operator/cluster/permissions") => {
+            ask(pattern, r#"{"Node": "unknown"}"#, Refused)
+        }
+        ("GET", "/v1/operator/cluster/https") => ask(pattern, "", OtherData),
         ("DELETE", "/v1/operator/cluster/invitation/") => ask("/v1/operator/cluster/invitation/00", "", Refused),
         ("GET", "/v1/operator/feature/") => ask("/v1/operator/feature/consul-ai", "", OtherData),
         ("PUT", "/v1/operator/feature/") => ask("/v1/operator/feature/consul-ai", r#"{"Enabled": true}"#, Refused),
