@@ -4,8 +4,6 @@
 //! client; tokens and passwords are sent in headers only, and are never printed.
 //! Not here: the requests of each command (each concept's `cli.rs`), connecting and TLS (`net`).
 
-mod path;
-
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
@@ -30,11 +28,11 @@ use state::member::OWNER_HEADER;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
 use tokio::sync::Mutex;
 
-use self::path::PATH;
-pub use self::path::Path;
 use crate::Environment;
 use crate::credentials::{Secret, is_rereadable, read_token, token, token_file};
 use crate::member::owners_token;
+use crate::request_path::PATH;
+pub use crate::request_path::Path;
 
 /// The flags that say how to reach the agent.
 pub const CLIENT: &[Flag] = &[

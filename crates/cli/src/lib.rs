@@ -27,6 +27,7 @@ pub mod lock;
 pub mod member;
 mod operator;
 mod peering;
+mod request_path;
 pub mod snapshot;
 pub mod text;
 mod tls;

@@ -5,7 +5,7 @@ use std::fmt;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode, utf8_percent_encode};
 
 /// Characters that are escaped in a path, as in Go.
-pub(super) const PATH: &AsciiSet = &NON_ALPHANUMERIC
+pub(crate) const PATH: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'_')
     .remove(b'.')
@@ -30,7 +30,7 @@ const NAME: &AsciiSet = &PATH.add(b'/');
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Path {
     /// Percent-encoded.
-    pub(super) escaped: String,
+    pub(crate) escaped: String,
 }
 
 impl From<&'static str> for Path {
