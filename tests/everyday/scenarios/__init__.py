@@ -8,6 +8,7 @@ from scenarios import (
     discovery,
     hosts,
     main_job,
+    managed,
     resizing,
     resolvers,
     runbooks,
@@ -32,6 +33,7 @@ MODULES = (
     servers,
     resizing,
     runbooks,
+    managed,
 )
 
 SCENARIOS = {scenario.name: scenario for module in MODULES for scenario in module.SCENARIOS}
