@@ -20,6 +20,7 @@ use raft::eraftpb::{EntryType, HardState, Message, MessageType};
 use state::State;
 
 use crate::catch_up::CatchUp;
+use crate::history::Reliance;
 use crate::leader::Notice;
 use crate::leadership::mix;
 use crate::notes::{FollowerNote, Grant, LeaderNote, vouches};
@@ -56,6 +57,7 @@ pub(crate) struct Repair {
     /// `None` for a server that may just be new.
     cause: Option<String>,
     step: Step,
+    pub(crate) reliance: Reliance,
 }
 
 enum Step {
@@ -77,7 +79,7 @@ impl Replica {
     /// `None` if this server has lost nothing.
     #[must_use]
     pub fn repair(&self) -> Option<RepairStep> {
-        let Repair { cause, step } = self.repair.as_ref()?;
+        let Repair { cause, step, .. } = self.repair.as_ref()?;
         cause.clone().map(if matches!(step, Step::Waiting { .. }) { RepairStep::Waiting } else { RepairStep::Copying })
     }
 
@@ -141,7 +143,8 @@ impl Replica {
         (self.catch_up, self.heard) = (CatchUp::new(0), None);
         // Two bits are dropped, because messages have a limit for numbers.
         let nonce = (mix(self.settings.seed ^ mix(now.0)) >> 2).max(1);
-        self.repair = Some(Repair { cause, step: Step::Waiting { store, nonce, reread_at, pause_ns } });
+        let step = Step::Waiting { store, nonce, reread_at, pause_ns };
+        self.repair = Some(Repair { cause, step, reliance: Reliance::default() });
         Ok(())
     }
 
@@ -177,9 +180,10 @@ impl Replica {
         let Some(repair) = &mut self.repair else { return Ok(true) };
         let kind = message.get_msg_type();
         let asks_for_vote = matches!(kind, M::MsgRequestVote | M::MsgRequestPreVote);
+        let may_sponsor = asks_for_vote && vouches(message) && repair.reliance.admits(message.index, message.log_term);
         let nonce = match &mut repair.step {
             Step::Copying { sponsor, .. } => {
-                if asks_for_vote && vouches(message) {
+                if may_sponsor {
                     *sponsor = Some(message.from);
                 }
                 return Ok(if asks_for_vote { *sponsor == Some(message.from) } else { kind != M::MsgTimeoutNow });
@@ -192,7 +196,7 @@ impl Replica {
             repair.cause.get_or_insert_with(|| EMPTY.to_owned());
         }
         let (barrier, term) = match (kind, LeaderNote::read(message)) {
-            _ if asks_for_vote && vouches(message) => (message.index + 1, 0),
+            _ if may_sponsor => (message.index + 1, 0),
             // Without the configuration, the leader has believed a late acknowledgement. A new request corrects that.
             (M::MsgHeartbeat, Some(LeaderNote { grant: Some(grant), .. }))
                 if grant.nonce == nonce && configuration.is_some() =>
@@ -240,7 +244,7 @@ impl Replica {
         term: u64,
         now: Moment,
     ) -> Result<bool, Error> {
-        let Some(Repair { cause, step }) = &mut self.repair else { return Ok(false) };
+        let Some(Repair { cause, step, .. }) = &mut self.repair else { return Ok(false) };
         let Step::Waiting { store, .. } = step else { return Ok(false) };
         let departure = self.histories.departure();
         let emptied = departure
@@ -267,7 +271,7 @@ impl Replica {
 
     /// Ends the repair once the barrier is durable here. Call this before it is acknowledged.
     pub(crate) fn finish_repair(&mut self, notices: &mut Vec<Notice>) -> Result<(), StoreError> {
-        let Some(Repair { cause, step: Step::Copying { barrier, .. } }) = &self.repair else { return Ok(()) };
+        let Some(Repair { cause, step: Step::Copying { barrier, .. }, .. }) = &self.repair else { return Ok(()) };
         let store = &mut self.node.mut_store().store;
         if store.last_index() < *barrier {
             return Ok(());

@@ -33,6 +33,7 @@ use self::lineage::Tip;
 pub(crate) use self::lineage::epoch_of;
 use self::memory::Abstention;
 pub(crate) use self::memory::Memory;
+pub(crate) use self::rule::Reliance;
 use self::rule::{Decision, Footing, Meeting, Reason};
 use crate::leader::{Admission, Status};
 use crate::repair::Loss;
@@ -452,7 +453,12 @@ impl Replica {
         let store = self.withdraw_store();
         let departure = Some(Departure { began: now, discarded, left_out });
         self.histories = Histories { departure, ..Histories::default() };
-        self.await_repair(store, other.configuration.clone(), Loss::Proven(cause), now)
+        self.await_repair(store, other.configuration.clone(), Loss::Proven(cause), now)?;
+
+        if let Some(repair) = &mut self.repair {
+            repair.reliance = Reliance::of(own, reason);
+        }
+        Ok(())
     }
 
     fn account(&mut self, is_for_rival: bool, now: Moment) -> Account {

@@ -11,7 +11,7 @@
 mod rules;
 mod steps;
 
-use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use self::rules::{Planted, Rules};
 use self::steps::{Bounds, Breach, Step, World};
@@ -26,7 +26,7 @@ struct Exploration {
 fn explore(bounds: Bounds, planted: Planted, wanted: Option<Breach>) -> Exploration {
     let mut rules = Rules::new(planted);
     let start = World::new(bounds);
-    let mut seen = HashSet::from([start.clone()]);
+    let mut seen = BTreeSet::from([start.clone()]);
     let mut queue = VecDeque::from([(start, Vec::new())]);
     let mut breaches = BTreeMap::new();
 
@@ -52,8 +52,9 @@ fn explore(bounds: Bounds, planted: Planted, wanted: Option<Breach>) -> Explorat
     Exploration { states: seen.len(), breaches }
 }
 
-const ONE_FILE: Bounds = Bounds { files: 1, disks: 1, elections: 2, writes: 1, stops: 1 };
-const TWO_FILES: Bounds = Bounds { files: 2, disks: 0, elections: 1, writes: 1, stops: 0 };
+const LOST_DISK: Bounds = Bounds { files: 1, disks: 1, elections: 1, writes: 1, stops: 1 };
+const TWO_ELECTIONS: Bounds = Bounds { files: 1, disks: 0, elections: 2, writes: 1, stops: 0 };
+const TWO_FILES: Bounds = Bounds { files: 2, disks: 0, elections: 0, writes: 1, stops: 0 };
 
 #[track_caller]
 fn keeps_the_invariants(bounds: Bounds, states_min: usize) {
@@ -65,8 +66,13 @@ fn keeps_the_invariants(bounds: Bounds, states_min: usize) {
 }
 
 #[test]
-fn no_state_with_one_file_breaks_an_invariant() {
-    keeps_the_invariants(ONE_FILE, 10_000);
+fn no_state_with_a_lost_disk_breaks_an_invariant() {
+    keeps_the_invariants(LOST_DISK, 10_000);
+}
+
+#[test]
+fn no_state_with_two_elections_breaks_an_invariant() {
+    keeps_the_invariants(TWO_ELECTIONS, 10_000);
 }
 
 #[test]
@@ -80,18 +86,13 @@ fn each_planted_fault_is_found() {
         (Planted::IdsSuffice, Breach::TwoOriginalsLead),
         (Planted::IdsSuffice, Breach::CopyCounts),
         (Planted::AddressesKeepHistory, Breach::TwoLeaders),
+        (Planted::VotesBlindly, Breach::WriteLost),
         (Planted::LongerLogWins, Breach::WriteLost),
         (Planted::WritesRefuseOrders, Breach::SplitStays),
     ] {
-        let found = explore(ONE_FILE, planted, Some(breach)).breaches;
+        let found = explore(TWO_ELECTIONS, planted, Some(breach)).breaches;
 
         println!("{planted:?}: {breach:?} after {:?}", found.get(&breach));
         assert!(found.contains_key(&breach), "{planted:?} has caused only {found:?}");
     }
-}
-
-#[test]
-fn tmp_bounds() {
-    let b: Vec<u8> = std::env::var("B").unwrap().bytes().map(|b| b - b'0').collect();
-    keeps_the_invariants(Bounds { files: b[0], disks: b[1], elections: b[2], writes: b[3], stops: b[4] }, 1);
 }

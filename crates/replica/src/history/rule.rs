@@ -55,6 +55,28 @@ impl Reason {
     }
 }
 
+/// A server that gives up its log because nothing is lost relies on the other server's log. So it must not help to
+/// elect a third server that lacks those writes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Reliance {
+    written: u64,
+    last_term: u64,
+}
+
+impl Reliance {
+    pub(super) fn of(own: &Account, reason: Reason) -> Self {
+        match reason {
+            Reason::NothingIsLost => Reliance { written: own.log().written, last_term: own.hello.last_term },
+            Reason::Order | Reason::Majority => Reliance::default(),
+        }
+    }
+
+    /// Whether a candidate whose log ends here may get the vote.
+    pub(crate) fn admits(self, index: u64, term: u64) -> bool {
+        index >= self.written || term > self.last_term
+    }
+}
+
 pub(super) fn decide(meeting: Meeting<'_>) -> Decision {
     let Meeting { own, other, footing, present, is_ordered } = meeting;
     if is_ordered {

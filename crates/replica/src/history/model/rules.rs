@@ -8,7 +8,7 @@ use super::steps::{ORIGINALS, Process, World, id_of};
 use crate::addresses::{Addresses, Occupant};
 use crate::history::hello::{Account, Hello};
 use crate::history::lineage::Relation;
-use crate::history::rule::{self, Decision, Footing, Meeting, Reason};
+use crate::history::rule::{self, Decision, Footing, Meeting, Reason, Reliance};
 use crate::{Change, Configuration, Lineage, Moment, Peer, number_of};
 
 const IDS: [&str; ORIGINALS] = ["a", "b", "c"];
@@ -20,6 +20,8 @@ pub(super) enum Planted {
     /// The rules up to 0.12: a message counts for its node ID, and a file with new addresses keeps the history.
     IdsSuffice,
     AddressesKeepHistory,
+    /// A server that has given up its log votes for any survivor of a `peers.json`.
+    VotesBlindly,
     LongerLogWins,
     WritesRefuseOrders,
 }
@@ -146,6 +148,13 @@ impl Rules {
         let configuration =
             Configuration { lineage: lineage(process), ..self.configurations[process.configuration].clone() };
         Account { number: number(at), address: ADDRESSES[at].to_owned(), configuration, hello }
+    }
+
+    pub(super) fn reliance(&self, world: &World, at: usize, reason: Reason) -> Reliance {
+        match self.planted {
+            Planted::VotesBlindly => Reliance::default(),
+            _ => Reliance::of(&self.account(world, at, &[]), reason),
+        }
     }
 
     /// What a server does that hears from no other server of its own history. That is the worst case.

@@ -3,7 +3,7 @@
 //! A process is named by its place: the originals come first, and then their copies in the same order.
 
 use super::rules::Rules;
-use crate::history::rule::Decision;
+use crate::history::rule::{Decision, Reliance};
 
 pub(super) const ORIGINALS: usize = 3;
 const PLACES: usize = 2 * ORIGINALS;
@@ -13,7 +13,7 @@ pub(super) fn id_of(at: usize) -> usize {
 }
 
 /// How often each kind of step may still happen.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Bounds {
     pub files: u8,
     pub disks: u8,
@@ -56,14 +56,14 @@ pub(super) enum Step {
     Start(usize),
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Entry {
     pub epoch: u8,
     pub term: u8,
     pub is_write: bool,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Process {
     runs: bool,
     pub configuration: usize,
@@ -72,9 +72,10 @@ pub(super) struct Process {
     term: u8,
     pub leads: bool,
     has_read_file: bool,
+    reliance: Reliance,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct World {
     processes: [Process; PLACES],
     left: Bounds,
@@ -226,7 +227,8 @@ impl World {
         let [own, other] = [at, voter].map(|at| &self.processes[at]);
         let position = |process: &Process| Some((process.log.last()?.term, process.log.len()));
         let vouches = rules.voters(own) == 2 || rules.is_just_recovered(own);
-        let is_granted = position(other).map_or(vouches, |theirs| Some(theirs) <= position(own));
+        let is_admitted = position(own).is_some_and(|(term, index)| other.reliance.admits(index as u64, term.into()));
+        let is_granted = position(other).map_or(vouches && is_admitted, |theirs| Some(theirs) <= position(own));
         if own.leads || own.log.is_empty() || !is_granted || !self.are_majority(at, voter, rules) {
             return None;
         }
@@ -303,7 +305,10 @@ impl World {
         self.processes[at] = match rules.decide(self, [at, other], &followers, is_ordered) {
             Decision::StayApart => return None,
             Decision::JoinRecovery => adopted,
-            Decision::GiveUp(_) => Process { log: Vec::new(), term: 0, ..adopted },
+            Decision::GiveUp(reason) => {
+                let reliance = rules.reliance(self, at, reason);
+                Process { log: Vec::new(), term: 0, has_read_file: false, reliance, ..adopted }
+            }
         };
         Some(())
     }

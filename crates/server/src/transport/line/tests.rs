@@ -23,7 +23,7 @@ impl Ends {
         let inbox = Inbox { requests: std::sync::mpsc::channel().0, queued_bytes: Arc::default() };
         let handle = tokio::runtime::Handle::current();
         let config = crate::tests::config(None);
-        let sender = RaftSender::new(handle, &config, Default::default(), Default::default(), inbox);
+        let sender = RaftSender::new(handle, &config, Default::default(), inbox);
         Ends { sender, listener: TcpListener::bind("127.0.0.1:0").await.unwrap() }
     }
 
