@@ -151,7 +151,7 @@ fn read_backup(invocation: &Invocation<'_>, path: &str) -> Result<State, String>
             "{path} is not from a managed cluster. Run this without -restore, and then use `snapshot restore`"
         ));
     }
-    state.restored_at(Index(index.0 + 1), state.level().max(Level::MEMBERS));
+    state.restored_at(Index(index.0 + 1), state.level().max(Level::TIMELINE));
     Ok(state)
 }
 
