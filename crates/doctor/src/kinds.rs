@@ -182,7 +182,7 @@ pub(crate) const TOO_FEW_SERVERS: Kind = Kind {
     severity: Warning,
     summary: "The cluster has fewer voters than it should",
     remedy: "Start or replace the missing servers. If the cluster was made smaller on purpose, lower \
-             bootstrap_expect, or expel the servers that are gone.",
+             bootstrap_expect, or retire the servers that are gone.",
     manual: "docs/cluster/clusters.md#add-replace-and-remove-servers",
     is_logged_elsewhere: false,
 };
