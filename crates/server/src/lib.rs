@@ -84,7 +84,7 @@ pub use replica::restore::read as read_archive;
 pub use replica::{Identity, Peer, Role, Side, Stats, number_of};
 
 pub use crate::shared_body::SharedBody;
-pub use crate::tokens::{RemoteToken, wall_clock};
+pub use crate::tokens::{RemoteToken, TokenTable, wall_clock};
 pub use crate::transport::FromConsul;
 pub use crate::troubles::{Trouble, TroubleKind};
 

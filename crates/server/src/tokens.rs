@@ -5,6 +5,8 @@
 //!
 //! Not here: token resolution on client agents, and the recovery token's permissions (`agent`).
 
+mod table;
+
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,14 +15,14 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use acl::{AllowAll, Authorizer, DefaultPolicy, Secret, TokenAuthorizer};
 use arc_swap::ArcSwapOption;
 use parking_lot::RwLock;
-use state::acl::{AclVersion, last_changed, resolve};
-use state::{Index, ReadSet, State, Topic};
+use state::acl::{AclVersion, Basis, last_changed, resolve};
+use state::{Index, ReadSet, State};
 use wire::time::GoTime;
 
+pub use self::table::TokenTable;
 use crate::monitoring::TOKENS;
 use crate::{Error, Registration, Server};
 
-/// The maximum number of cached tokens. A full cache is cleared, which costs one extra lookup per token.
 const CACHED_TOKENS_MAX: usize = 16_384;
 
 /// The current wall-clock time.
@@ -59,19 +61,35 @@ struct Told {
     since: Index,
 }
 
-/// Resolved tokens by secret, valid for one version of the ACL tables.
-#[derive(Default)]
 struct ResolvedTokens {
     rights: AclVersion,
-    by_secret: HashMap<Box<str>, Resolved>,
+    /// Rises whenever `rights` is replaced.
+    epoch: u64,
+    /// Each with the last epoch in which its basis was checked.
+    by_secret: TokenTable<(u64, Resolved)>,
+}
+
+impl ResolvedTokens {
+    fn epoch_of(&mut self, state: &State) -> u64 {
+        if !self.rights.are_of(state) {
+            self.rights = state.acl_version();
+            self.epoch += 1;
+        }
+        self.epoch
+    }
 }
 
 #[derive(Clone)]
 struct Resolved {
     may: Arc<dyn Authorizer>,
     ends: Option<GoTime>,
-    /// The topics that the result depends on.
-    topics: Arc<[Topic]>,
+    basis: Arc<Basis>,
+}
+
+impl Resolved {
+    fn has_ended(&self) -> bool {
+        self.ends.is_some_and(|ends| ends <= wall_clock())
+    }
 }
 
 impl Tokens {
@@ -82,7 +100,11 @@ impl Tokens {
             default,
             everybody: Arc::new(AllowAll),
             next: AtomicU64::new(0),
-            kept: RwLock::default(),
+            kept: RwLock::new(ResolvedTokens {
+                rights: AclVersion::default(),
+                epoch: 0,
+                by_secret: TokenTable::new(CACHED_TOKENS_MAX),
+            }),
             recovery: ArcSwapOption::empty(),
             told: RwLock::default(),
         }
@@ -125,15 +147,34 @@ impl Tokens {
         let Some(default) = self.default else { return Ok(Arc::clone(&self.everybody)) };
         let resolved =
             self.cached(state, secret, Resolved::clone).map_or_else(|| self.resolved(state, secret, default), Ok)?;
-        resolved.topics.iter().for_each(|topic| seen.note(topic.clone()));
+        resolved.basis.topics().for_each(|topic| seen.note(topic.clone()));
         Ok(resolved.may)
     }
 
     fn cached<T>(&self, state: &State, secret: &str, copy: fn(&Resolved) -> T) -> Option<T> {
         let kept = self.kept.read();
-        let is_current =
-            |known: &&Resolved| kept.rights.are_of(state) && known.ends.is_none_or(|ends| wall_clock() < ends);
-        kept.by_secret.get(secret).filter(is_current).map(copy).inspect(|_| TOKENS.hits.increment(1))
+        let (epoch, known) = kept.by_secret.peek(secret).filter(|(_, known)| !known.has_ended())?;
+        if *epoch == kept.epoch && kept.rights.are_of(state) {
+            TOKENS.hits.increment(1);
+            return Some(copy(known));
+        }
+
+        drop(kept);
+        self.revalidate(state, secret).as_ref().map(copy).inspect(|_| TOKENS.hits.increment(1))
+    }
+
+    /// Some token, role or policy has changed. Keeps this token unless that concerns it.
+    fn revalidate(&self, state: &State, secret: &str) -> Option<Resolved> {
+        let mut kept = self.kept.write();
+        let current = kept.epoch_of(state);
+
+        let (epoch, known) = kept.by_secret.get(secret)?;
+        if known.basis.holds_in(state) {
+            *epoch = current;
+            return Some(known.clone());
+        }
+        kept.by_secret.remove(secret);
+        None
     }
 
     fn resolved(&self, state: &State, secret: &str, default: DefaultPolicy) -> Result<Resolved, Error> {
@@ -141,7 +182,7 @@ impl Tokens {
         let told = || {
             let told = self.told.read();
             let told = told.get(secret).filter(|told| told.expires.is_none_or(|end| wall_clock() < end))?;
-            Some(Resolved { may: Arc::clone(&told.may), ends: told.expires, topics: Arc::default() })
+            Some(Resolved { may: Arc::clone(&told.may), ends: told.expires, basis: Arc::default() })
         };
         let mut seen = ReadSet::default();
         let found = match resolve(state, secret, &self.datacenter, wall_clock(), &mut seen) {
@@ -158,19 +199,21 @@ impl Tokens {
                 }
                 let own = self.recovery.load_full().filter(|own| own.secret().is_some_and(|own| own.matches(secret)));
                 let may = own.ok_or(state::Error::from(unknown))?;
-                return Ok(Resolved { may, ends: None, topics: Arc::default() });
+                return Ok(Resolved { may, ends: None, basis: Arc::default() });
             }
         };
+
+        let may = found.shared_authorizer(default, |digest| self.kept.read().by_secret.grants(digest));
+        let grants = Arc::clone(may.grants());
         let resolved = Resolved {
             ends: found.token.as_ref().and_then(|token| token.expires()),
-            may: Arc::new(found.authorizer(default).numbered(self.next.fetch_add(1, Ordering::Relaxed))),
-            topics: seen.topics().cloned().collect(),
+            may: Arc::new(may.numbered(self.next.fetch_add(1, Ordering::Relaxed))),
+            basis: Arc::new(Basis::new(state, &seen)),
         };
+
         let mut kept = self.kept.write();
-        if !kept.rights.are_of(state) || kept.by_secret.len() >= CACHED_TOKENS_MAX {
-            *kept = ResolvedTokens { rights: state.acl_version(), by_secret: HashMap::new() };
-        }
-        kept.by_secret.insert(secret.into(), resolved.clone());
+        let epoch = kept.epoch_of(state);
+        kept.by_secret.put(secret, &grants, (epoch, resolved.clone()));
         Ok(resolved)
     }
 }
@@ -244,6 +287,7 @@ mod tests {
     use std::sync::Arc;
 
     use acl::{DefaultPolicy, Grants, Named, Need, Resource, Rules, Secret, TokenAuthorizer};
+    use serde_json::json;
     use state::acl::{AclCommand, Token, TokenBatchDelete, TokenBatchSet};
     use state::{Command, Index, ReadSet, State};
     use wire::time::GoTime;
@@ -277,6 +321,30 @@ mod tests {
         assert!(deleted.touched.topics().any(|topic| seen.concerns(topic)), "the watcher is woken");
         assert!(tokens.authorizer(&state, "s").is_err_and(|error| is_unknown(&error)));
         assert!(tokens.authorizer(&before, "s").is_ok(), "an older state says what it said");
+    }
+
+    #[test]
+    fn a_change_drops_only_the_tokens_that_it_concerns() {
+        let set_policy = |id: &str, level: &str| {
+            let policy = json!({"ID": id, "Name": id, "Rules": format!("operator = {level:?}")});
+            Command::Acl(AclCommand::PolicySet(serde_json::from_value(json!({"Policies": [policy]})).unwrap()))
+        };
+        let [own, other] = ["00000000-2222-0000-0000-000000000000", "00000000-3333-0000-0000-000000000000"];
+        let batch = json!({"Tokens": [{"AccessorID": own, "SecretID": "s", "Policies": [{"ID": own}]}]});
+
+        let tokens = Tokens::new("dc1", Some(DefaultPolicy::Deny));
+        let mut state = State::default();
+        state.apply(Index(1), set_policy(own, "read"));
+        state.apply(Index(2), Command::Acl(AclCommand::TokenSet(serde_json::from_value(batch).unwrap())));
+        let first = tokens.authorizer(&state, "s").unwrap();
+        assert!(first.allows(Need::read(Resource::Operator)));
+
+        state.apply(Index(3), management("unrelated", None));
+        state.apply(Index(4), set_policy(other, "deny"));
+        assert_eq!(tokens.authorizer(&state, "s").unwrap().number(), first.number());
+
+        state.apply(Index(5), set_policy(own, "deny"));
+        assert!(!tokens.authorizer(&state, "s").unwrap().allows(Need::read(Resource::Operator)));
     }
 
     #[test]

@@ -19,9 +19,10 @@ use std::fmt;
 use std::sync::Arc;
 
 use go::{quote, quote_bytes};
+use sha2::{Digest as _, Sha256};
 
 use crate::fingerprint::Fingerprint;
-use crate::rules::{Kind, Level, ParsedLevel, Rules, Single};
+use crate::rules::{Digest, Kind, Level, ParsedLevel, Rules, Single};
 use crate::{Access, Authorizer, Need, Resource, Secret};
 
 /// The decision when no rule applies (`acl.default_policy`).
@@ -55,6 +56,7 @@ pub struct Grants {
     intentions: Table,
     everything: bool,
     read_fingerprint: Fingerprint,
+    digest: Digest,
 }
 
 /// One rule in force, and the policy that it came from.
@@ -139,13 +141,41 @@ impl Grants {
             intentions,
             everything: false,
             read_fingerprint,
+            digest: Grants::digest_of(policies, default),
         };
         grants.everything = grants.grants_everything();
         grants
     }
 
-    fn grants_everything(&self) -> bool {
-        let tables = [
+    /// Identifies what [`Grants::compile`] would return. Its cost does not depend on the number of rules.
+    #[must_use]
+    pub fn digest_of(policies: &[Named], default: DefaultPolicy) -> Digest {
+        let mut hash = Sha256::new_with_prefix([default as u8]);
+        for Named { name, rules } in policies {
+            hash.update(rules.digest);
+            hash.update(name.len().to_le_bytes());
+            hash.update(name.as_bytes());
+        }
+        hash.finalize().into()
+    }
+
+    #[must_use]
+    pub fn digest(&self) -> Digest {
+        self.digest
+    }
+
+    /// Roughly the memory that it uses.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        let slots = self.tables().into_iter().flat_map(|table| &table.slots);
+        let rules: usize = slots.map(|slot| size_of::<Slot>() + slot.name.len()).sum();
+        let names: usize = self.policies.iter().map(|name| size_of_val(name) + name.len()).sum();
+
+        size_of::<Grants>() + rules + names
+    }
+
+    fn tables(&self) -> [&Table; 8] {
+        [
             &self.agents,
             &self.events,
             &self.keys,
@@ -154,8 +184,11 @@ impl Grants {
             &self.services,
             &self.sessions,
             &self.intentions,
-        ];
-        tables.into_iter().all(Table::is_write_throughout)
+        ]
+    }
+
+    fn grants_everything(&self) -> bool {
+        self.tables().into_iter().all(Table::is_write_throughout)
             && [Single::Acl, Single::Keyring, Single::Operator].into_iter().all(|of| self.is_write(of))
             && [Single::Mesh, Single::Peering].into_iter().all(|of| self.single(of).is_none() || self.is_write(of))
     }

@@ -46,7 +46,7 @@ pub(super) fn rules(text: &str, syntax: Syntax, tree: &Object) -> Result<Rules, 
         }
     }
 
-    let mut rules = Rules::default();
+    let mut rules = Rules { digest: Rules::digest_of(text, syntax), ..Rules::default() };
     check_single(&singles, Single::Acl, &mut rules)?;
     for kind in Kind::ALL {
         for exact in [true, false] {

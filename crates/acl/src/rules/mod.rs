@@ -13,6 +13,7 @@ mod tests;
 use std::fmt;
 
 use go::{quote, quote_bytes};
+use sha2::{Digest as _, Sha256};
 
 /// The access that a rule grants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -186,11 +187,22 @@ pub struct Rule {
     pub intentions: Option<ParsedLevel>,
 }
 
+/// A SHA-256.
+pub type Digest = [u8; 32];
+
 /// The rules of one policy, parsed and checked.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, Eq)]
 pub struct Rules {
     pub(crate) single: [Option<ParsedLevel>; Single::ALL.len()],
     pub(crate) named: Vec<Rule>,
+    /// That of their text.
+    pub(crate) digest: Digest,
+}
+
+impl PartialEq for Rules {
+    fn eq(&self, other: &Self) -> bool {
+        self.single == other.single && self.named == other.named
+    }
 }
 
 /// The dialect that rules are written in.
@@ -228,6 +240,12 @@ impl Rules {
             return Ok(Rules::default());
         }
         decode::rules(text, syntax, &hcl::parse(text).map_err(unreadable)?)
+    }
+
+    /// Texts with the same digest have the same rules.
+    #[must_use]
+    pub fn digest_of(text: &str, syntax: Syntax) -> Digest {
+        Sha256::new_with_prefix([syntax as u8]).chain_update(text).finalize().into()
     }
 
     /// Whether there is no rule at all.

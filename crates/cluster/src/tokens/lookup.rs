@@ -6,24 +6,26 @@
 //! is refused from its expiration time on, under every down policy. One token has one fetch under way.
 
 mod fetch;
+mod parsed;
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use acl::{AllowAll, Authorizer, DefaultPolicy, Denied, ForwardedToken, Secret, UnresolvedToken};
+use acl::rules::Digest;
+use acl::{AllowAll, Authorizer, DefaultPolicy, Denied, ForwardedToken, Secret, TokenAuthorizer, UnresolvedToken};
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
-use lru::LruCache;
 use parking_lot::Mutex;
 use state::acl::{Policy, Resolved, Token, TokenAnswer};
 use tokio::time::{Instant, timeout_at};
 use wire::time::GoTime;
 
 pub(crate) use self::fetch::fetch_token;
-use crate::rpc::Fields;
+use self::parsed::ParsedRules;
+use crate::rpc::{Fields, unfit};
 use crate::{Error, MethodSpec};
-use server::{RemoteToken, TOKENS};
+use server::{RemoteToken, TOKENS, TokenTable};
 
 /// How many tokens are cached, and how many are fetched in the background.
 const TOKENS_MAX: usize = 4096;
@@ -80,12 +82,13 @@ pub trait Source: Clone + Send + Sync + 'static {
 pub struct TokenCache {
     settings: LookupSettings,
     lookups: Arc<Mutex<Lookups>>,
+    parsed: Arc<ParsedRules>,
 }
 
 type Fetch = Shared<BoxFuture<'static, Result<LookupResult, Error>>>;
 
 struct Lookups {
-    kept: LruCache<Box<str>, CachedToken>,
+    kept: TokenTable<CachedToken>,
     /// Each with its start.
     fetches: HashMap<Box<str>, (Instant, Fetch)>,
     failed_at: Option<Instant>,
@@ -95,7 +98,7 @@ struct Lookups {
 
 impl Default for Lookups {
     fn default() -> Self {
-        Lookups { kept: LruCache::unbounded(), fetches: HashMap::new(), failed_at: None, number: 0 }
+        Lookups { kept: TokenTable::new(TOKENS_MAX), fetches: HashMap::new(), failed_at: None, number: 0 }
     }
 }
 
@@ -103,15 +106,16 @@ impl Default for Lookups {
 struct CachedToken {
     may: Arc<dyn Authorizer>,
     until: Instant,
-    /// The servers' response. `number` changes when it changes.
-    said: Arc<TokenAnswer>,
+    expires: Option<GoTime>,
+    /// That of the servers' response. `number` changes with it.
+    digest: Digest,
     number: u64,
 }
 
-impl CachedToken {
-    fn expires(&self) -> Option<GoTime> {
-        self.said.token.as_deref().and_then(Token::expires)
-    }
+struct Fetched {
+    may: TokenAuthorizer,
+    expires: Option<GoTime>,
+    digest: Digest,
 }
 
 /// The result of looking up a token.
@@ -162,7 +166,7 @@ impl TokenCache {
 
     /// Makes the next request with this token ask a server. The cached answer remains for an outage.
     pub(crate) fn expire(&self, token: &Secret) {
-        if let Some(known) = self.lookups.lock().kept.peek_mut(token.expose()) {
+        if let Some(known) = self.lookups.lock().kept.get(token.expose()) {
             known.until = Instant::now();
         }
     }
@@ -186,9 +190,9 @@ impl TokenCache {
         }
         let _timer = net::meter::Timer::start(TOKENS.resolve.clone());
         Ok(match self.look_up(cluster, token).await? {
-            LookupResult::Fresh(known) => RemoteToken { expires: known.expires(), may: known.may },
+            LookupResult::Fresh(known) => RemoteToken { expires: known.expires, may: known.may },
             LookupResult::Down(known) => {
-                let expires = known.as_ref().and_then(CachedToken::expires);
+                let expires = known.as_ref().and_then(|known| known.expires);
                 RemoteToken { may: self.while_down(token, known), expires }
             }
         })
@@ -217,7 +221,7 @@ impl TokenCache {
         match self.cached_or_fetched(cluster, token).await? {
             // The entry stays in the cache. Without it, the down policy would apply to the token.
             LookupResult::Fresh(known) | LookupResult::Down(Some(known))
-                if known.expires().is_some_and(|end| end < server::wall_clock()) =>
+                if known.expires.is_some_and(|end| end < server::wall_clock()) =>
             {
                 Err(state::Error::from(Denied::unknown_token()).into())
             }
@@ -262,7 +266,7 @@ impl TokenCache {
         }
 
         let fetch = self.clone().refresh(cluster.clone(), token.clone()).boxed().shared();
-        if lookups.fetches.len() < TOKENS_MAX || lookups.kept.contains(token.expose()) {
+        if lookups.fetches.len() < TOKENS_MAX || lookups.kept.peek(token.expose()).is_some() {
             lookups.fetches.insert(token.expose().into(), (Instant::now(), fetch.clone()));
             tokio::spawn(fetch.clone());
         }
@@ -276,23 +280,21 @@ impl TokenCache {
         let lookups = &mut *self.lookups.lock();
         lookups.fetches.remove(token.expose());
         lookups.failed_at = None;
-        let mut known = lookups.kept.peek_mut(token.expose());
+        let mut known = lookups.kept.get(token.expose());
 
         match answer {
-            Ok((said, may)) => {
+            Ok(Fetched { may, expires, digest }) => {
                 lookups.number += 1;
-                let number = known.filter(|known| *known.said == said).map_or(lookups.number, |known| known.number);
-                let new = CachedToken { may, until, said: Arc::new(said), number };
+                let number = known.filter(|known| known.digest == digest).map_or(lookups.number, |known| known.number);
+                let grants = Arc::clone(may.grants());
+                let new = CachedToken { may: Arc::new(may), until, expires, digest, number };
 
-                lookups.kept.put(token.expose().into(), new.clone());
-                if lookups.kept.len() > TOKENS_MAX {
-                    lookups.kept.pop_lru();
-                }
+                lookups.kept.put(token.expose(), &grants, new.clone());
                 Ok(LookupResult::Fresh(new))
             }
             // Compat: the error says that this agent denies access, whichever server it asked.
             Err(Error::Refused(_)) => {
-                lookups.kept.pop(token.expose());
+                lookups.kept.remove(token.expose());
                 Err(state::Error::from(Denied::unknown_token()).into())
             }
             // A client must not be able to bring the down policy into force by using up a rate limit.
@@ -315,12 +317,23 @@ impl TokenCache {
         }
     }
 
-    async fn ask(&self, cluster: &impl Source, token: &Secret) -> Result<(TokenAnswer, Arc<dyn Authorizer>), Error> {
+    async fn ask(&self, cluster: &impl Source, token: &Secret) -> Result<Fetched, Error> {
         let answer = fetch_token(cluster, token).await?;
-        let resolved = Resolved::told(answer.clone(), cluster.datacenter(), server::wall_clock());
+        let digest = digest_of(&answer)?;
+        let expires = answer.token.as_deref().and_then(Token::expires);
+
+        let resolved =
+            Resolved::told_with(answer, cluster.datacenter(), server::wall_clock(), |text| self.parsed.parse(text));
         let resolved = resolved.map_err(state::Error::from)?;
-        Ok((answer, Arc::new(resolved.authorizer(self.settings.default))))
+        let may = resolved.shared_authorizer(self.settings.default, |digest| self.lookups.lock().kept.grants(digest));
+        Ok(Fetched { may, expires, digest })
     }
+}
+
+fn digest_of(TokenAnswer { token, expanded }: &TokenAnswer) -> Result<Digest, Error> {
+    let linked = expanded.as_ref().map(|expanded| (&expanded.policies, &expanded.roles));
+    let encoded = wire::msgpack::to_vec(&(token, linked)).map_err(|error| unfit(&error))?;
+    Ok(answers::digest(&[&encoded]))
 }
 
 pub(crate) fn denied_while_down() -> Error {
@@ -332,7 +345,7 @@ pub(crate) fn denied_while_down() -> Error {
 mod tests {
     use super::{
         AllowAll, Arc, Authorizer, CachedToken, DownPolicy, Duration, Error, Fields, GoTime, Instant, LookupSettings,
-        MethodSpec, Policy, Secret, Source, Token, TokenAnswer, TokenCache,
+        MethodSpec, Policy, Secret, Source, TokenCache,
     };
 
     #[derive(Clone)]
@@ -360,10 +373,11 @@ mod tests {
             for ttl in [Duration::ZERO, Duration::from_secs(3600)] {
                 let cache = TokenCache::new(LookupSettings { enabled: true, down, ttl, ..LookupSettings::default() });
                 for (end, expected) in [(future, Some(future)), (past, None)] {
-                    let token = Some(Arc::new(Token { expiration_time: Some(end), ..Token::default() }));
-                    let said = Arc::new(TokenAnswer { token, ..TokenAnswer::default() });
-                    let known = CachedToken { may: Arc::new(AllowAll), until: Instant::now() + ttl, said, number: 0 };
-                    cache.lookups.lock().kept.put("secret".into(), known);
+                    let until = Instant::now() + ttl;
+                    let known =
+                        CachedToken { may: Arc::new(AllowAll), until, expires: Some(end), digest: [0; _], number: 0 };
+                    let grants = Arc::new(acl::Grants::compile(&[], acl::DefaultPolicy::Deny));
+                    cache.lookups.lock().kept.put("secret", &grants, known);
                     let resolved = cache.resolve(&NoServers, &secret).await;
                     assert_eq!(resolved.ok().map(|token| token.expires), expected.map(Some), "{down:?} {ttl:?}");
                     assert_eq!(cache.rights(&NoServers, Some(&secret)).await.is_ok(), expected.is_some());

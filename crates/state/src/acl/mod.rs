@@ -12,6 +12,7 @@
 
 pub mod admit;
 mod auth_method;
+mod basis;
 mod binding_rule;
 pub mod duty;
 pub(crate) mod hash;
@@ -36,6 +37,7 @@ use serde::{Deserialize, Deserializer};
 use wire::time::GoTime;
 
 pub use self::auth_method::{AuthMethod, AuthMethodBatchDelete, AuthMethodBatchSet, AuthMethodStub, OIDC_KEY};
+pub use self::basis::Basis;
 pub use self::binding_rule::{BindingRule, BindingRuleBatchDelete, BindingRuleBatchSet};
 pub use self::identity::{
     Link, NODE_TEMPLATE, NodeIdentity, SERVICE_TEMPLATE, ServiceIdentity, TEMPLATES, Template, TemplatedPolicy,

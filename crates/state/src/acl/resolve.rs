@@ -8,7 +8,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use acl::rules::{Rules, Syntax};
+use acl::rules::{BadRules, Digest, Rules, Syntax};
 use acl::{DefaultPolicy, Denied, Grants, Named, TokenAuthorizer};
 use wire::time::GoTime;
 
@@ -67,13 +67,23 @@ impl From<Refused> for Error {
 impl Resolved {
     /// Resolves a token from another server's response, for agents without a state.
     pub fn told(answer: TokenAnswer, datacenter: &str, now: GoTime) -> Result<Resolved, Refused> {
+        Resolved::told_with(answer, datacenter, now, |text| Rules::parse_stored(text, Syntax::Current).map(Arc::new))
+    }
+
+    /// The same for a caller that keeps parsed policies.
+    pub fn told_with(
+        answer: TokenAnswer,
+        datacenter: &str,
+        now: GoTime,
+        parse: impl Fn(&str) -> Result<Arc<Rules>, BadRules>,
+    ) -> Result<Resolved, Refused> {
         let token = answer.token.filter(|token| !token.is_expired(now)).ok_or(Refused::NotFound)?;
         let mut policies = Vec::new();
         let expanded = answer.expanded.unwrap_or_default();
         for policy in expanded.policies.iter().filter(|policy| policy.applies_in(datacenter)) {
             let unreadable = |error| Refused::BadPolicy(format!("failed to parse {:?}: {error}", policy.name));
-            let rules = Rules::parse_stored(&policy.rules, Syntax::Current).map_err(unreadable)?;
-            policies.push(Named { name: policy.name.as_str().into(), rules: Arc::new(rules) });
+            let rules = parse(&policy.rules).map_err(unreadable)?;
+            policies.push(Named { name: policy.name.as_str().into(), rules });
         }
         policies.extend(legacy_rules(&token)?);
         Ok(Resolved { token: Some(token), policies })
@@ -82,11 +92,23 @@ impl Resolved {
     /// The permissions of the token.
     #[must_use]
     pub fn authorizer(&self, default: DefaultPolicy) -> TokenAuthorizer {
+        self.shared_authorizer(default, |_| None)
+    }
+
+    /// The same. It compiles the rules only if `compiled` has none with their digest.
+    pub fn shared_authorizer(
+        &self,
+        default: DefaultPolicy,
+        compiled: impl FnOnce(&Digest) -> Option<Arc<Grants>>,
+    ) -> TokenAuthorizer {
+        let shared = compiled(&Grants::digest_of(&self.policies, default));
+        let grants = shared.unwrap_or_else(|| Arc::new(Grants::compile(&self.policies, default)));
+
         let known = self.token.as_ref().filter(|token| !token.is_anonymous());
         let secret = known.map(|token| token.secret_id.clone()).unwrap_or_default();
         let accessor = known.map(|token| token.accessor_id.as_str().into());
         let subject = known.map(|token| token.subject.as_str()).filter(|subject| !subject.is_empty());
-        TokenAuthorizer::new(secret, accessor, Arc::new(Grants::compile(&self.policies, default))).held_by(subject)
+        TokenAuthorizer::new(secret, accessor, grants).held_by(subject)
     }
 }
 
