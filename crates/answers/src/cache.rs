@@ -20,6 +20,8 @@ use crate::{Answers, Digest, Failure, Found, Note, Question, ReadId, Serial, Sha
 
 /// An entry expires this long after it was last read.
 const TTL: Duration = Duration::from_secs(3 * 24 * 60 * 60);
+/// The same for an answer that finds nothing. Its name may be gone for good.
+const EMPTY_TTL: Duration = Duration::from_mins(20);
 /// Each entry may keep a blocking query open, and a server accepts a limited number of them.
 const ENTRIES_MAX: usize = 1024;
 const WAIT: Duration = Duration::from_secs(600);
@@ -170,8 +172,12 @@ impl Answers {
     }
 
     pub(crate) fn expire_cached(&mut self, key: Digest) {
-        match self.cache.all.peek(&key).map(|subscription| subscription.read_at + TTL) {
-            Some(end) if self.now.time < end => self.timers.set(Timer::Unread(key), end),
+        let kept = self.store.peek(&key).and_then(|entry| entry.kept.as_ref());
+        let ttl = if kept.is_some_and(|kept| kept.found.response.is_empty) { EMPTY_TTL } else { TTL };
+
+        match self.cache.all.peek(&key).map(|subscription| subscription.read_at + ttl) {
+            // The answer may become empty meanwhile.
+            Some(end) if self.now.time < end => self.timers.set(Timer::Unread(key), end.min(self.now.time + EMPTY_TTL)),
             _ => {
                 self.remove_entry(key);
                 self.note(Note::CacheExpiry);

@@ -70,6 +70,8 @@ pub enum Input {
     Loaded(Box<Saved>),
     /// The size of the file, or `None` if it could not be written.
     Saved(Option<usize>),
+    /// The size of the file of changes.
+    ChangesSaved(usize),
     Tick,
 }
 
@@ -91,6 +93,8 @@ pub enum Effect {
     Observe,
     /// Asks to write a [snapshot](crate::Answers::snapshot).
     Save,
+    /// Asks to write the [changes](crate::Answers::changes).
+    SaveChanges,
     Note(Note),
 }
 

@@ -106,6 +106,10 @@ impl Answers {
 
         let found = new.found.clone();
         self.store.change(question.key, |entry| {
+            if entry.kept.is_none() {
+                entry.first_at = new.received;
+            }
+            entry.changed_at = self.now.time;
             entry.kept = Some(new);
             entry.view = None;
         });
@@ -121,6 +125,7 @@ impl Answers {
         if self.make_lasting(question) {
             self.learn_expiry(question);
             self.mark_unsaved(if has_lost_rights { Urgency::Urgent } else { Urgency::Routine });
+            self.plan_changes(&question.key);
         }
     }
 

@@ -126,6 +126,7 @@ impl Answers {
             Input::Corrected(view) => self.take_view(view),
             Input::Loaded(saved) => self.load(*saved),
             Input::Saved(bytes) => self.note_saved(bytes),
+            Input::ChangesSaved(bytes) => self.note_changes_saved(bytes),
             Input::Tick => self.run_timers(),
         }
 
@@ -161,6 +162,7 @@ impl Answers {
                 Timer::Start => self.end_start(),
                 Timer::Probe => self.probe(),
                 Timer::Save => self.save(),
+                Timer::SaveChanges => self.save_changes(),
             }
         }
     }

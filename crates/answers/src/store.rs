@@ -40,9 +40,18 @@ pub(crate) struct Entry {
     pub demand: Demand,
     /// When servers without a leader were last asked for it.
     pub asked_at: Duration,
+    /// When its first answer has arrived, and the last one that was different. Both are zero for a loaded answer.
+    pub first_at: Duration,
+    pub changed_at: Duration,
 }
 
 impl Entry {
+    /// The time between the first and the last answer.
+    pub(crate) fn time_in_use(&self) -> Duration {
+        let last_at = self.kept.as_ref().map(|kept| kept.received).unwrap_or_default();
+        last_at.saturating_sub(self.first_at)
+    }
+
     fn charge(&self) -> Charge {
         let kept = self.kept.as_ref().map(|kept| &kept.found.response);
         let corrected = self.view.as_ref().map(|view| &view.response);

@@ -8,6 +8,7 @@ use std::time::Duration;
 use state::{Index, QueryMeta, ReadMode};
 
 use crate::chunks::Chunked;
+use crate::file::Saved;
 use crate::outage::Heard;
 use crate::{
     Answer, Answers, Caching, Call, Cause, Effect, Failure, Found, Input, Method, Now, Origin, Outcome, Question, Read,
@@ -28,6 +29,8 @@ struct Rig {
     index: u8,
     size: usize,
     saved_bytes: usize,
+    /// The whole file and the changes, if a test needs them.
+    files: Option<[Saved; 2]>,
     probes: usize,
 }
 
@@ -79,6 +82,7 @@ impl Rig {
             index: 5,
             size,
             saved_bytes: 0,
+            files: None,
             probes: 0,
         }
     }
@@ -100,8 +104,18 @@ impl Rig {
                 }
                 Effect::Probe => self.probes += 1,
                 Effect::Save => {
+                    if let Some([whole, _]) = &mut self.files {
+                        *whole = self.answers.snapshot(self.now, false);
+                    }
                     self.saved_bytes += self.size;
                     self.handle(Input::Saved(Some(self.size)));
+                }
+                Effect::SaveChanges => {
+                    if let Some([whole, changes]) = &mut self.files {
+                        *changes = self.answers.changes(self.now, whole.id());
+                    }
+                    self.saved_bytes += self.size;
+                    self.handle(Input::ChangesSaved(self.size));
                 }
                 _ => {}
             }
@@ -352,4 +366,46 @@ fn a_day_of_changes_writes_less_than_200_mb() {
         }
         assert!((50_000_000..200_000_000).contains(&rig.saved_bytes), "{size} {urgency:?}: {}", rig.saved_bytes);
     }
+}
+
+#[test]
+fn names_that_come_and_go_do_not_keep_an_answer_in_use_from_being_saved() {
+    let mut rig = Rig { files: Some(Default::default()), ..Rig::new(1 << 20, 10) };
+    rig.ask(read("database", 0));
+    rig.pass(1000);
+    // That uses up the budget for a day.
+    rig.handle(Input::Saved(Some(100_000_000)));
+
+    rig.index = 6;
+    for job in 0..300 {
+        if job == 100 {
+            rig.ask(read("database", 0));
+        }
+        for _ in 0..2 {
+            rig.ask(read(job, 0));
+            rig.pass(2000);
+        }
+    }
+
+    let [mut whole, changes] = rig.files.unwrap();
+    whole.apply(changes);
+    let mut restarted = Rig::new(1 << 20, 10);
+    restarted.handle(Input::Loaded(Box::new(whole)));
+
+    let kept = restarted.answers.store.peek(&read("database", 0).question.key).unwrap().kept.as_ref().unwrap();
+    assert_eq!(kept.found.response.body.bytes[0], 6);
+}
+
+#[test]
+fn the_watch_of_a_name_that_is_gone_ends_within_an_hour() {
+    let mut rig = Rig::new(1 << 20, 10);
+    rig.ask(cached("job", 1));
+    rig.pass(DAY_MS);
+    assert_eq!(rig.calls.len(), 1);
+
+    rig.size = 0;
+    rig.index += 1;
+    rig.reply(|_| true, None);
+    rig.pass(DAY_MS / 24);
+    assert_eq!(rig.calls.len(), 0);
 }

@@ -15,6 +15,7 @@ pub(crate) enum Timer {
     Start,
     Probe,
     Save,
+    SaveChanges,
 }
 
 #[derive(Default)]

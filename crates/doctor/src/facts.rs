@@ -121,6 +121,7 @@ pub struct Process {
     pub renewal_fault: String,
     /// A client agent answers discovery reads from its memory.
     pub answers_offline: bool,
+    pub saved_answers_age_seconds: Option<u64>,
     pub check_runs: CheckRuns,
 }
 

@@ -86,4 +86,7 @@ pub struct Report {
     pub findings: Vec<Finding>,
     pub unchecked: Vec<Unchecked>,
     pub backups: Vec<LastBackup>,
+    /// The time since the asked client agent has last saved its answers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub saved_answers_age_seconds: Option<u64>,
 }

@@ -3,6 +3,7 @@
 //! Invariants: the file has tokens and the names of prepared queries only as hashes. If its checksum is wrong, nothing
 //! is loaded.
 
+mod changes;
 mod schedule;
 
 use std::collections::BTreeMap;
@@ -48,6 +49,8 @@ pub struct Saved {
     cluster: Option<String>,
     datacenter: String,
     forms: Vec<(Octets, Forms)>,
+    /// Ties the changes to their whole file. Older releases have not saved it.
+    id: u64,
     /// Those of the responses that follow this value.
     lengths: Vec<usize>,
     sightings: Arc<Sightings>,
@@ -79,7 +82,23 @@ impl Answers {
     /// What the file should have now. `is_last` says that no read follows.
     #[must_use]
     pub fn snapshot(&self, now: Now, is_last: bool) -> Saved {
+        self.snapshot_of(self.saved_entries(), BODY_BYTES_MAX, now, is_last)
+    }
+
+    fn saved_entries(&self) -> impl Iterator<Item = (&Digest, &Entry)> {
+        self.store.of_class(Class::Lasting).filter(|(key, _)| !self.cache.has(key))
+    }
+
+    /// `room` limits the bytes of the responses.
+    fn snapshot_of<'a>(
+        &self,
+        entries: impl Iterator<Item = (&'a Digest, &'a Entry)>,
+        mut room: usize,
+        now: Now,
+        is_last: bool,
+    ) -> Saved {
         let mut saved = Saved {
+            id: now.time.as_nanos() as u64 ^ now.dice.to_bits(),
             at: now.wall,
             cluster: self.cluster.clone(),
             datacenter: self.settings.datacenter.clone(),
@@ -87,9 +106,8 @@ impl Answers {
             ..Saved::default()
         };
         let mut positions = BTreeMap::new();
-        let mut room = BODY_BYTES_MAX;
 
-        for (key, entry) in self.store.of_class(Class::Lasting).filter(|(key, _)| !self.cache.has(key)) {
+        for (key, entry) in entries {
             let Some((kept, expires)) = entry.kept.as_ref().zip(self.tokens.expiry(&entry.token)) else { continue };
             let Found { response, meta } = &kept.found;
             let position = positions.entry(response.body.digest).or_insert_with(|| {

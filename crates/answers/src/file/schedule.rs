@@ -4,11 +4,16 @@
 
 use std::time::Duration;
 
+use crate::store::Entry;
 use crate::timers::Timer;
-use crate::{Answers, Effect};
+use crate::{Answers, Digest, Effect};
 
 /// That is 95 MB a day.
 const BYTES_PER_SECOND: f64 = 1100.0;
+/// For the file of changes: 26 MB a day, and this many bytes that may be unpaid.
+const CHANGES_BYTES_PER_SECOND: f64 = 300.0;
+const CHANGES_CREDIT: f64 = 2e6;
+const ROUTINE_PAUSE: Duration = Duration::from_secs(30);
 /// What the file system adds to a write.
 const OVERHEAD_BYTES: usize = 16 << 10;
 /// Changes within this time go into one write.
@@ -28,7 +33,7 @@ impl Urgency {
     /// The least pause after the last write, and how many bytes may be unpaid.
     fn terms(self) -> (Duration, f64) {
         match self {
-            Urgency::Routine => (Duration::from_secs(30), 0.0),
+            Urgency::Routine => (ROUTINE_PAUSE, 0.0),
             Urgency::Soon => (Duration::from_millis(750), 16e6),
             Urgency::Urgent => (Duration::ZERO, 64e6),
         }
@@ -41,6 +46,17 @@ pub(crate) struct Schedule {
     is_writing: bool,
     written_at: Duration,
     /// When the budget has paid for all writes so far.
+    paid_at: Duration,
+    /// When the running write has begun, and the last one that has succeeded.
+    began_at: Duration,
+    whole_at: Option<Duration>,
+    changes: ChangesSchedule,
+}
+
+#[derive(Default, Clone, Copy)]
+struct ChangesSchedule {
+    is_planned: bool,
+    began_at: Duration,
     paid_at: Duration,
 }
 
@@ -63,6 +79,7 @@ impl Answers {
     pub(crate) fn save(&mut self) {
         self.saving.unsaved = None;
         self.saving.is_writing = true;
+        self.saving.began_at = self.now.time;
         self.effects.push(Effect::Save);
     }
 
@@ -73,7 +90,39 @@ impl Answers {
             is_writing: false,
             written_at: self.now.time,
             paid_at: self.saving.paid_at.max(self.now.time) + cost,
+            whole_at: bytes.map(|_| self.saving.began_at).or(self.saving.whole_at),
+            ..self.saving
         };
         self.plan_save();
+    }
+
+    /// Whether the whole file lacks this answer, and its question was asked more than once.
+    pub(super) fn is_unsaved_and_in_use(&self, entry: &Entry) -> bool {
+        self.saving.whole_at.is_some_and(|at| at <= entry.changed_at) && !entry.time_in_use().is_zero()
+    }
+
+    /// Call it after each answer. The changes are saved only while the whole file has to wait for its budget.
+    pub(crate) fn plan_changes(&mut self, key: &Digest) {
+        let ChangesSchedule { is_planned, began_at, paid_at } = self.saving.changes;
+        if is_planned || self.saving.paid_at <= self.now.time + ROUTINE_PAUSE {
+            return;
+        }
+
+        if self.store.peek(key).is_some_and(|entry| self.is_unsaved_and_in_use(entry)) {
+            let affordable = paid_at.saturating_sub(Duration::from_secs_f64(CHANGES_CREDIT / CHANGES_BYTES_PER_SECOND));
+            self.timers.set(Timer::SaveChanges, affordable.max(began_at + ROUTINE_PAUSE).max(self.now.time + DELAY));
+            self.saving.changes.is_planned = true;
+        }
+    }
+
+    pub(crate) fn save_changes(&mut self) {
+        self.saving.changes.is_planned = false;
+        self.saving.changes.began_at = self.now.time;
+        self.effects.push(Effect::SaveChanges);
+    }
+
+    pub(crate) fn note_changes_saved(&mut self, bytes: usize) {
+        let cost = Duration::from_secs_f64((bytes + OVERHEAD_BYTES) as f64 / CHANGES_BYTES_PER_SECOND);
+        self.saving.changes.paid_at = self.saving.changes.paid_at.max(self.now.time) + cost;
     }
 }

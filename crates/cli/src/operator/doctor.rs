@@ -70,7 +70,9 @@ fn indented_line(line: &str) -> String {
 }
 
 /// The first line stands alone, because monitoring systems show only that.
-fn pretty(Report { status, datacenter, findings, unchecked, backups, .. }: &Report) -> String {
+fn pretty(
+    Report { status, datacenter, findings, unchecked, backups, saved_answers_age_seconds, .. }: &Report,
+) -> String {
     let mut text = format!("{}: ", status.word().to_uppercase());
     let _ = match findings.len() {
         0 => write!(text, "no findings in {datacenter}"),
@@ -95,6 +97,9 @@ fn pretty(Report { status, datacenter, findings, unchecked, backups, .. }: &Repo
         let age = GoDuration::from(Duration::from_secs(age_seconds.unwrap_or(0)));
         let last = name.as_ref().map_or_else(|| "none".to_owned(), |name| format!("{name}, {age} old"));
         let _ = write!(text, "\n  {target}: {last}");
+    }
+    if let Some(age) = saved_answers_age_seconds.map(Duration::from_secs) {
+        let _ = write!(text, "\n\nThis agent saved its answers for an outage {} ago.", GoDuration::from(age));
     }
     if !unchecked.is_empty() {
         text.push_str("\n\nUnchecked:");

@@ -48,10 +48,12 @@ pub struct ClientAnswers {
     started: Instant,
     runtime: Handle,
     locked: Mutex<Locked>,
-    /// Notified when the nodes to observe may have changed. Each of these three has one task that waits for it.
+    /// Notified when the nodes to observe may have changed. Each of these four has one task that waits for it.
     pub observed: Notify,
     /// Asks to save a snapshot, and for [`Input::Saved`].
     pub unsaved: Notify,
+    /// The same for the changes, and [`Input::ChangesSaved`].
+    pub unsaved_changes: Notify,
     /// Notified when an outage ends.
     pub ended: Notify,
 }
@@ -93,6 +95,7 @@ impl ClientAnswers {
             locked: Mutex::new(locked),
             observed: Notify::new(),
             unsaved: Notify::new(),
+            unsaved_changes: Notify::new(),
             ended: Notify::new(),
         })
     }
@@ -172,6 +175,7 @@ impl ClientAnswers {
             Effect::Correct(job) => drop(self.spawn(async move |_| Input::Corrected(job.run()))),
             Effect::Observe => self.observed.notify_one(),
             Effect::Save => self.unsaved.notify_one(),
+            Effect::SaveChanges => self.unsaved_changes.notify_one(),
             Effect::Note(note) => self.record(note),
         }
     }

@@ -50,6 +50,7 @@ pub fn examine(facts: &Facts) -> Report {
     servers::check_tolerance(facts, &mut report);
     if let Some(own) = &facts.client {
         agent::check(&facts.node, own, facts, &mut report);
+        report.saved_answers_age_seconds = own.process.saved_answers_age_seconds;
     }
     for server in &facts.servers {
         if let Some(own) = server.agent_facts() {

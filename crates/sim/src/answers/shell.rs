@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use answers::chunks::Chunked;
+use answers::file::Saved;
 use answers::outage::report::{Health, Report};
 use answers::outage::{Heard, Member, Peers, Presence};
 use answers::{
@@ -131,6 +132,12 @@ impl World {
             Effect::Save => {
                 self.save(false);
                 self.later(soon, Input::Saved(Some(self.file.len())));
+            }
+            Effect::SaveChanges => {
+                let now = self.agent_time();
+                let whole = Saved::decode(&self.file, "dc1").expect("a whole file comes first");
+                self.changes = self.process.answers.changes(now, whole.id()).encode().concat();
+                self.later(soon, Input::ChangesSaved(self.changes.len()));
             }
             Effect::Observe => self.oracle.news_at = self.now,
             Effect::DoubtServer | Effect::Note(_) => {}

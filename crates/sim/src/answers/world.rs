@@ -40,6 +40,7 @@ pub(super) struct World {
     pub is_tight: bool,
     pub process: Process,
     pub file: Vec<u8>,
+    pub changes: Vec<u8>,
     /// The reads under way, each with its start.
     pub reads: BTreeMap<ReadId, (Request, Duration)>,
     next_read: ReadId,
@@ -70,6 +71,7 @@ impl World {
             is_tight,
             process: Process::new(Duration::ZERO, is_tight && planted != Planted::NoMemoryLimit),
             file: Vec::new(),
+            changes: Vec::new(),
             reads: BTreeMap::new(),
             next_read: 0,
             changed_at: Duration::ZERO,
@@ -221,7 +223,10 @@ impl World {
         let interrupted = std::mem::take(&mut self.reads).into_values().map(|(request, _)| request);
         self.watchers.extend(interrupted.filter(|request| request.known.is_some()));
         self.process = Process::new(self.now, self.is_tight);
-        if let Ok(saved) = Saved::decode(&self.file, "dc1") {
+        if let Ok(mut saved) = Saved::decode(&self.file, "dc1") {
+            if let Ok(changes) = Saved::decode(&self.changes, "dc1") {
+                saved.apply(*changes);
+            }
             self.handle(Input::Loaded(saved));
         }
         self.set_condition(self.servers.condition);

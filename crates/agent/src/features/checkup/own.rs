@@ -82,6 +82,7 @@ impl Agent {
             blocked_logs: blocked.into_iter().map(str::to_owned).collect(),
             storage_fault: self.shared.writer.as_ref().and_then(Writer::fault).unwrap_or_default(),
             answers_offline: self.cluster().is_in_outage(),
+            saved_answers_age_seconds: self.age_of_saved_answers().map(|age| age.as_secs()),
             check_runs: self.shared.runners.attempts.recent(),
             late_probes: self.late_probes().await.unwrap_or(0),
             doubles: self.doubles().await,

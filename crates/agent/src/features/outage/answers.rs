@@ -1,12 +1,13 @@
-//! Loads and saves the file with the last answers.
+//! Loads and saves the files with the last answers.
 //!
 //! Invariants: no read waits for the disk. One write runs at a time. A file that cannot be used stops nothing.
 
 #![expect(clippy::disallowed_methods, reason = "runs in the lane of the data directory")]
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use answers::Input;
@@ -19,12 +20,16 @@ use crate::Agent;
 use crate::node::persist::write_private_pieces;
 
 const FILE: &str = "answers";
+const CHANGES: &str = "changes";
 const LOAD_WAIT: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(crate) struct AnswersFile {
-    /// Held on the blocking thread, because a write goes on when its caller has given up. Set once the file exists.
-    exists: Arc<Mutex<bool>>,
+    /// Held on the blocking thread, because a write goes on when its caller has given up.
+    /// It has the ID of the whole file, once that exists.
+    whole: Arc<Mutex<Option<u64>>>,
+    /// When this process has last written either file.
+    saved_at: Mutex<Option<Instant>>,
     is_failing: AtomicBool,
 }
 
@@ -32,13 +37,22 @@ impl Agent {
     pub(super) async fn load_answers(&self) {
         let Some((path, answers)) = self.outage_file(FILE).zip(self.cluster().offline_answers()) else { return };
         let shown = path.display().to_string();
-        let exists = Arc::clone(&self.shared.answers_file.exists);
+        let whole = Arc::clone(&self.shared.answers_file.whole);
         let datacenter = self.settings().datacenter.clone();
 
         let load = DATA_DIRECTORY.run(move || {
-            let file = fs::read(path)?;
-            *exists.lock() = true;
-            Saved::decode(&file, &datacenter).map_err(io::Error::other)
+            let file = fs::read(&path)?;
+            // A damaged file is replaced too.
+            *whole.lock() = Some(0);
+            let mut saved = Saved::decode(&file, &datacenter).map_err(io::Error::other)?;
+
+            // The whole file is good without them.
+            if let Ok(Ok(changes)) =
+                fs::read(path.with_file_name(CHANGES)).map(|file| Saved::decode(&file, &datacenter))
+            {
+                saved.apply(*changes);
+            }
+            io::Result::Ok(saved)
         });
         match timeout(LOAD_WAIT, load).await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
             Ok(saved) => answers.handle(Input::Loaded(saved)),
@@ -50,8 +64,10 @@ impl Agent {
     pub(super) async fn keep_answers_saved(&self) {
         let Some(answers) = self.cluster().offline_answers() else { return };
         loop {
-            answers.unsaved.notified().await;
-            answers.handle(Input::Saved(self.save_answers(false).await));
+            answers.handle(tokio::select! {
+                () = answers.unsaved.notified() => Input::Saved(self.save_answers(false).await),
+                () = answers.unsaved_changes.notified() => Input::ChangesSaved(self.save_changes().await.unwrap_or(0)),
+            });
         }
     }
 
@@ -60,21 +76,47 @@ impl Agent {
         let Some((path, answers)) = self.outage_file(FILE).zip(self.cluster().offline_answers().cloned()) else {
             return Some(0);
         };
-        let state = &self.shared.answers_file;
-        let exists = Arc::clone(&state.exists);
+        let whole = Arc::clone(&self.shared.answers_file.whole);
 
         let save = move || {
-            let mut exists = exists.lock();
+            let mut whole = whole.lock();
             let snapshot = answers.look(|all| all.snapshot(answers.now(), is_last));
-            *exists |= !snapshot.is_empty();
-            if !*exists {
+            if whole.is_none() && snapshot.is_empty() {
                 return Ok(0);
             }
 
-            let file = snapshot.encode();
-            write_private_pieces(&path, &file).map(|()| file.iter().map(bytes::Bytes::len).sum())
+            let id = snapshot.id();
+            let bytes = write(&path, snapshot)?;
+            *whole = Some(id);
+            // It no longer counts, and mostly does not exist.
+            let _ = fs::remove_file(path.with_file_name(CHANGES));
+            Ok(bytes)
         };
-        let saved = DATA_DIRECTORY.run(save).await;
+        self.note_saved(DATA_DIRECTORY.run(save).await)
+    }
+
+    async fn save_changes(&self) -> Option<usize> {
+        let (path, answers) = self.outage_file(CHANGES).zip(self.cluster().offline_answers().cloned())?;
+        let whole = Arc::clone(&self.shared.answers_file.whole);
+
+        let save = move || match *whole.lock() {
+            Some(id) => write(&path, answers.look(|all| all.changes(answers.now(), id))),
+            None => Ok(0),
+        };
+        self.note_saved(DATA_DIRECTORY.run(save).await)
+    }
+
+    /// `None` until this process has saved an answer.
+    pub(crate) fn age_of_saved_answers(&self) -> Option<Duration> {
+        self.shared.answers_file.saved_at.lock().map(|at| at.elapsed())
+    }
+
+    fn note_saved(&self, saved: io::Result<usize>) -> Option<usize> {
+        let state = &self.shared.answers_file;
+        if matches!(saved, Ok(1..)) {
+            *state.saved_at.lock() = Some(Instant::now());
+        }
+
         if let (false, Err(error)) = (state.is_failing.swap(saved.is_err(), Ordering::Relaxed), &saved) {
             tracing::warn!(target: "agent.offline", %error, "failed to save the last answers; they will not survive a restart");
         }
@@ -83,8 +125,15 @@ impl Agent {
 
     /// If the feature is turned on again, the old answers must not come back.
     pub(super) async fn remove_outage_files(&self) {
-        let Some(path) = self.outage_file(FILE) else { return };
-        // Mostly there is no such file.
-        let _ = timeout(LOAD_WAIT, DATA_DIRECTORY.run(move || fs::remove_file(path))).await;
+        let paths = [FILE, CHANGES].map(|name| self.outage_file(name));
+        // Mostly there are no such files.
+        let remove = move || paths.into_iter().flatten().for_each(|path| drop(fs::remove_file(path)));
+        let _ = timeout(LOAD_WAIT, DATA_DIRECTORY.run(remove)).await;
     }
+}
+
+/// Returns the size of the file.
+fn write(path: &Path, saved: Saved) -> io::Result<usize> {
+    let file = saved.encode();
+    write_private_pieces(path, &file).map(|()| file.iter().map(bytes::Bytes::len).sum())
 }
