@@ -12,8 +12,8 @@ use super::restarts;
 use crate::Api;
 use crate::http::{Caller, Facts, Failure, Guard, Rendered, Reply, Request, Route, decode, read_options, serve_query};
 
-/// Bodies of session requests are small.
-const BODY_MAX: usize = 64 * 1024;
+/// As for the value of a key.
+const BODY_MAX: usize = 512 << 10;
 /// A lock-delay given as a number below this is interpreted as seconds.
 const SECONDS_BELOW: i64 = 1000;
 
@@ -159,7 +159,7 @@ struct Created {
 }
 
 async fn create(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
-    let body = req.body(BODY_MAX, |size| Failure::body_too_large(size, BODY_MAX, "session")).await?;
+    let body = req.body(BODY_MAX, |size| Failure::body_too_large(size, BODY_MAX, "docs/operate/operations.md")).await?;
     let mut asked =
         Create::read(&body).map_err(|error| Failure::bad_request(format!("Request decode failed: {error}")))?;
     let (checks, node_checks) = asked.bound();

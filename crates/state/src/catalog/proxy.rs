@@ -188,6 +188,8 @@ pub struct PeerMeta {
 
 /// Longest `envoy_hcp_metrics_bind_socket_dir`: with a file name it must fit a Unix socket address.
 const MAX_SOCKET_DIR_BYTES: usize = 70;
+/// Responses and files wrap a service in further levels, and their decoders stop at 128.
+const NESTING_MAX: usize = 100;
 
 /// All errors in the mesh part of `service`, in Consul's order. `for_agent` leaves out values that an agent may
 /// still fill in (the port of a proxy).
@@ -210,8 +212,26 @@ pub fn faults(service: &NodeService, for_agent: bool) -> Vec<String> {
     if service.connect.native && service.port == 0 && service.socket_path.is_empty() {
         faults.push("Port or SocketPath must be set for a Connect native service.".into());
     }
+    if is_nested_too_deep(service) {
+        faults.push(format!("The settings of a proxy may have at most {NESTING_MAX} levels of nesting"));
+    }
     super::port::faults(service, &mut faults);
     faults
+}
+
+fn is_nested_too_deep(NodeService { proxy, connect, .. }: &NodeService) -> bool {
+    let configs = proxy.config.iter().chain(proxy.upstreams.iter().flat_map(|upstream| &upstream.config));
+    let values = configs.flat_map(serde_json::Map::values).chain(&proxy.envoy_extensions);
+
+    values.chain(&connect.sidecar_service).any(|value| nesting(value) >= NESTING_MAX)
+}
+
+fn nesting(value: &serde_json::Value) -> usize {
+    match value {
+        serde_json::Value::Array(items) => 1 + items.iter().map(nesting).max().unwrap_or(0),
+        serde_json::Value::Object(fields) => 1 + fields.values().map(nesting).max().unwrap_or(0),
+        _ => 0,
+    }
 }
 
 /// Joins several errors in the format of Go's multierror library, which clients see verbatim.
@@ -391,4 +411,21 @@ fn sidecar_faults(sidecar: &serde_json::Value, faults: &mut Vec<String>) {
 #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes the field by reference")]
 fn is_zero(number: &i64) -> bool {
     *number == 0
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::{NodeService, faults};
+
+    #[test]
+    fn settings_that_later_decoders_would_refuse_are_refused_at_once() {
+        let count = |levels| {
+            let config = (0..levels).fold(json!(1), |inner, _| json!({"a": inner}));
+            let service: NodeService = serde_json::from_value(json!({"Proxy": {"Config": config}})).unwrap();
+            faults(&service, false).len()
+        };
+        assert_eq!([100, 101].map(count), [0, 1]);
+    }
 }
