@@ -644,7 +644,9 @@ impl Tasks {
             }
             Err(error) => {
                 self.look_soon(task, now.after_ns(RETRY_NS));
-                Some(Notice::error(format!("{about}: {error}")))
+                // The next leader does that work.
+                let has_stepped_down = matches!(error, Error::NotLeader | Error::Lost);
+                (!has_stepped_down).then(|| Notice::error(format!("{about}: {error}")))
             }
         }
     }
