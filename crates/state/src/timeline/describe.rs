@@ -45,7 +45,7 @@ fn removal(entry: &Entry) -> String {
         Cause::AntiEntropy => "its agent does not know it, so anti-entropy removed it".to_owned(),
         Cause::NodeLeft if has_failed_node => "its failed node was removed".to_owned(),
         Cause::NodeLeft => "its node left the cluster".to_owned(),
-        Cause::Expulsion => "its host was expelled".to_owned(),
+        Cause::Expulsion => "its host was expelled or retired".to_owned(),
         Cause::Deregistration | Cause::Check | Cause::Node | Cause::Maintenance => {
             format!("deregistered{}", author(entry))
         }

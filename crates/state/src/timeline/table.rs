@@ -2,6 +2,8 @@
 //!
 //! Invariants: sizes are counted from the lengths of texts, so that all servers drop the same entries.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -9,9 +11,9 @@ use wire::duration::GoDuration;
 use wire::time::GoTime;
 
 use super::{Entry, Event, Status};
-use crate::Index;
 use crate::byte_map::ByteMap;
 use crate::catalog::{key_of, under};
+use crate::{Folded, Index};
 
 pub(super) const PER_INSTANCE_MAX: usize = 20;
 pub(super) const PER_SERVICE_MAX: usize = 1000;
@@ -102,15 +104,16 @@ impl Table {
         let key = key_of(&[service, &entry.node, &entry.service_id]);
         let known = self.tracks.get(&key).map(|track| Track::clone(track));
         let mut track = known.unwrap_or_else(|| Track { service: service.into(), entries: Vec::new() });
+        let now = entry.index;
         let dropped = track.push(entry);
         let entries = self.store(&key, track, dropped);
 
         if entries > PER_SERVICE_MAX {
-            self.drop_oldest(&[service], PER_SERVICE_MAX / FREED_PART, |_, _| 1);
+            self.drop_oldest(&[service], now, PER_SERVICE_MAX / FREED_PART, |_, _| 1);
         }
         let is_full = self.bytes > BYTES_MAX;
         if is_full {
-            self.drop_oldest(&[], self.bytes - BYTES_MAX + BYTES_MAX / FREED_PART, Track::bytes_of);
+            self.drop_oldest(&[], now, self.bytes - BYTES_MAX + BYTES_MAX / FREED_PART, Track::bytes_of);
         }
         is_full || self.coverage != coverage
     }
@@ -156,17 +159,28 @@ impl Table {
     }
 
     /// Drops the oldest entries of one service or of all, until their sizes add up to `amount`.
-    fn drop_oldest(&mut self, service: &[&str], amount: usize, size: fn(&Track, &Entry) -> usize) {
+    ///
+    /// An entry's age counts once for each entry of its service from then on. So busy services give way to quiet ones.
+    fn drop_oldest(&mut self, service: &[&str], now: Index, amount: usize, size: fn(&Track, &Entry) -> usize) {
         let tracks: Vec<Arc<Track>> = under(&self.tracks, service).cloned().collect();
         let mut by_age = Vec::new();
         for (position, track) in tracks.iter().enumerate() {
             by_age.extend(track.entries.iter().map(|entry| (entry.index, position, size(track, entry))));
         }
-        by_age.sort_by_key(|(index, position, _)| (*index, *position));
+        by_age.sort_by_key(|(index, position, _)| Reverse((*index, *position)));
+
+        let mut depths: BTreeMap<Folded, u64> = BTreeMap::new();
+        let mut by_weight = Vec::new();
+        for (index, position, size) in by_age {
+            let depth = depths.entry(Folded::from(&*tracks[position].service)).or_default();
+            *depth += 1;
+            by_weight.push((now.0.saturating_sub(index.0).saturating_add(1).saturating_mul(*depth), position, size));
+        }
+        by_weight.sort_by_key(|(weight, position, _)| (Reverse(*weight), *position));
 
         let mut doomed = vec![0; tracks.len()];
         let mut freed = 0;
-        for (_, position, size) in by_age {
+        for (_, position, size) in by_weight {
             if freed >= amount {
                 break;
             }

@@ -133,7 +133,7 @@ fn an_expulsion_and_a_session_have_entries() {
     let expel = json!({"Expel": {"Members": [{"Key": "k", "Name": "n"}], "Now": 99}});
     world.state.apply(Index(9), Command::Member(decode(expel)));
 
-    assert_eq!(world.told("web")[2..], ["check \"lock\" became passing", "its host was expelled"]);
+    assert_eq!(world.told("web")[2..], ["check \"lock\" became passing", "its host was expelled or retired"]);
     assert_eq!(world.timeline("web").entries[3].time.unix_seconds(), 99);
 }
 
@@ -206,6 +206,20 @@ fn a_server_that_has_loaded_a_snapshot_drops_the_same_entries_at_the_total_limit
     let web = world.timeline("web");
     assert!(web.entries.is_empty() && web.partial);
     assert_eq!(world.timeline("s50").entries.len(), 1);
+}
+
+#[test]
+fn a_busy_service_does_not_push_out_a_vanished_one() {
+    let mut world = with_web();
+    world.remove(json!({"Node": "n", "ServiceID": "web-1"}), Cause::Timeout);
+
+    for number in 0..150 {
+        let service = json!({"Service": "job", "ID": number.to_string(), "Address": "x".repeat(BYTES_MAX / 100)});
+        world.run(Command::Register(decode(json!({"Node": "n", "Address": "10.0.0.1", "Service": service}))));
+    }
+
+    assert!(world.timeline("job").partial);
+    assert_eq!(world.timeline("web").entries.len(), 2);
 }
 
 #[test]
