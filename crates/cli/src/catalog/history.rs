@@ -53,7 +53,7 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
             let row = |one: &VanishedService| [text(&one.name), seconds(Some(one.last.time)), what(&one.last)];
             invocation.io.say(table(["Service", "Vanished", "Why"], services.iter().map(row)));
         }
-        if answer.headers.get("x-consul-results-filtered-by-acls").is_some_and(|value| value == "true") {
+        if answer.is_filtered() {
             invocation.io.complain("This list is partial: the token may not read all services and nodes.");
         }
         return Ok(0);

@@ -9,9 +9,9 @@ use ca::Certificate;
 use go::flags::{Flag, Kind};
 use state::member::HttpsOffer;
 
-use super::{FORMAT, ask, say_json, wants_json};
+use super::{ask, say_json};
 use crate::client::{CLIENT, Request};
-use crate::{Command, Exit, Invocation, file};
+use crate::{Command, Exit, FORMAT, Invocation, file};
 
 /// Where Linux and macOS keep the public authorities.
 const SYSTEM_BUNDLES: [&str; 3] =
@@ -24,7 +24,6 @@ const FLAGS: &[Flag] = &[
         Kind::Text,
         "A name or an address from cluster.https_names, in place of the server's own address.",
     ),
-    FORMAT,
 ];
 
 pub(super) const ENV: Command = Command {
@@ -34,14 +33,14 @@ pub(super) const ENV: Command = Command {
     about: "Prints shell commands that store the cluster's CA file in ~/.config/curule, and set the\nvariables of Consul's \
             clients for HTTPS to this server. It needs no token, and prints none.\n\n    $ eval \"$(ssh s1 {name} cluster \
             env)\"",
-    flags: &[FLAGS, CLIENT],
+    flags: &[FLAGS, FORMAT, CLIENT],
     run: Some(run),
 };
 
 fn run(invocation: &mut Invocation<'_>) -> Exit {
     const WORDS: &str = "Error asking for HTTPS";
     invocation.at_most(0)?;
-    let is_json = wants_json(invocation)?;
+    let is_json = invocation.wants_json()?;
     let offer: HttpsOffer = ask(invocation, Request::get("/v1/operator/cluster/https"), WORDS)?;
 
     let root = Certificate::from_pem(&offer.ca_certificate).map_err(|error| format!("{WORDS}: {error}"))?;

@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 use state::member::{InvitationStatus, Permissions, Terms};
 
 use super::status::fetch;
-use super::{FORMAT, TRY_AGAIN, ask, json, pause, post, say_json, wants_json};
+use super::{TRY_AGAIN, ask, json, pause, post, say_json};
 use crate::client::{CLIENT, Path, Request};
 use crate::text::{seconds, table};
-use crate::{Command, CommandError, Exit, Invocation};
+use crate::{Command, CommandError, Exit, FORMAT, Invocation};
 
 const TERMS: &[Flag] = &[
     Flag::new("server", Kind::Bool, "The host becomes a server."),
@@ -46,7 +46,7 @@ pub(super) const INVITE: Command = Command {
     shape: "[options]",
     about: "Prints an invitation for `cluster join`. Keep it secret until it is used. It needs acl:write\nand \
             operator:write.",
-    flags: &[TERMS, OTHERS, &[FORMAT], CLIENT],
+    flags: &[TERMS, OTHERS, FORMAT, CLIENT],
     run: Some(run),
 };
 
@@ -69,7 +69,7 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
         return Err("-auth-method is not supported yet".into());
     }
 
-    let is_json = wants_json(invocation)?;
+    let is_json = invocation.wants_json()?;
     match invocation.parsed.given("revoke").map(str::to_owned) {
         Some(id) => revoke(invocation, &id, is_json),
         None if invocation.parsed.bool("list") => list(invocation, is_json),

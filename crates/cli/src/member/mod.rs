@@ -9,7 +9,6 @@ mod status;
 
 use std::time::Duration;
 
-use go::flags::{Flag, Kind};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -22,7 +21,6 @@ use crate::{Command, CommandError, Exit, Invocation};
 pub const TRY_AGAIN: i32 = 75;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-const FORMAT: Flag = Flag::new("format", Kind::Text, "Output format {pretty|json}").or("pretty");
 
 pub(crate) const COMMANDS: &[Command] = &[
     Command::group(
@@ -61,14 +59,6 @@ fn post<T: DeserializeOwned>(
 
 fn pause(invocation: &mut Invocation<'_>) -> Result<(), CommandError> {
     invocation.block_on(async |_| tokio::time::sleep(POLL_INTERVAL).await)
-}
-
-fn wants_json(invocation: &Invocation<'_>) -> Result<bool, CommandError> {
-    match invocation.parsed.text("format") {
-        "pretty" => Ok(false),
-        "json" => Ok(true),
-        other => Err(format!("Unknown format: {other}").into()),
-    }
 }
 
 fn json(value: &impl Serialize) -> Result<String, CommandError> {

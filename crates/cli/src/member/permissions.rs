@@ -8,10 +8,10 @@ use serde_json::json;
 use state::member::{MemberStatus, Permissions, Status};
 
 use super::status::fetch;
-use super::{FORMAT, pause, post, say_json, wants_json};
+use super::{pause, post, say_json};
 use crate::client::CLIENT;
 use crate::text::table;
-use crate::{Command, CommandError, Exit, Invocation};
+use crate::{Command, CommandError, Exit, FORMAT, Invocation};
 
 const FLAGS: &[Flag] = &[
     Flag::new("group", Kind::Text, "The members and the invitations of this group, in place of one node."),
@@ -21,7 +21,6 @@ const FLAGS: &[Flag] = &[
     Flag::new("remove-policy", Kind::List, "An ACL policy that they lose. Can be repeated."),
     Flag::new("force", Kind::Bool, "Also removes a permission that a registered service or a session uses."),
     Flag::new("wait", Kind::Duration, "How long to wait until the running members have the change.").or("30s"),
-    FORMAT,
 ];
 
 pub(super) const PERMISSIONS: Command = Command {
@@ -30,7 +29,7 @@ pub(super) const PERMISSIONS: Command = Command {
     shape: "[options] [NODE]",
     about: "Shows the services and policies of a member, of a group, or of all. A change needs acl:write and\n\
             operator:write, but no invitation and no restart.\n\n    $ {name} cluster permissions -add-service=api c1",
-    flags: &[FLAGS, CLIENT],
+    flags: &[FLAGS, FORMAT, CLIENT],
     run: Some(run),
 };
 
@@ -59,7 +58,7 @@ struct Selection {
 
 fn run(invocation: &mut Invocation<'_>) -> Exit {
     invocation.at_most(1)?;
-    let is_json = wants_json(invocation)?;
+    let is_json = invocation.wants_json()?;
     let parsed = &invocation.parsed;
     let selection = Selection {
         node: invocation.argument(0).unwrap_or_default().to_owned(),

@@ -6,10 +6,10 @@ use std::time::Instant;
 use go::flags::{Flag, Kind};
 use state::member::{MemberStatus, Status};
 
-use super::{FORMAT, ask, pause, say_json, wants_json};
+use super::{ask, pause, say_json};
 use crate::client::{CLIENT, Request};
 use crate::text::{seconds, table};
-use crate::{Command, CommandError, Exit, Invocation};
+use crate::{Command, CommandError, Exit, FORMAT, Invocation};
 
 const ROUTE: &str = "/v1/operator/cluster";
 
@@ -21,7 +21,7 @@ pub(super) const STATUS: Command = Command {
     synopsis: "Lists the members and their certificates",
     shape: "[options]",
     about: "Lists each member, when its certificate ends, whether it has the current keys, and its permissions.",
-    flags: &[&[FORMAT], CLIENT],
+    flags: &[FORMAT, CLIENT],
     run: Some(status),
 };
 
@@ -41,7 +41,7 @@ pub(super) fn fetch(invocation: &mut Invocation<'_>) -> Result<Status, CommandEr
 
 fn status(invocation: &mut Invocation<'_>) -> Exit {
     invocation.at_most(0)?;
-    let is_json = wants_json(invocation)?;
+    let is_json = invocation.wants_json()?;
     let status = fetch(invocation)?;
     if is_json {
         return say_json(invocation, &status);
