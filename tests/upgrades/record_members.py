@@ -77,8 +77,15 @@ def live(cluster: Cluster) -> None:
     # The leader replaces a member's token that is deleted.
     accessor = next(token["AccessorID"] for token in cluster.get("acl/tokens") if "c1" in token["Description"])
     cluster.run("acl", "token", "delete", f"-http-addr={SERVER}:8500", "-token-file=admin.token", f"-accessor-id={accessor}")
+    cluster.order("cluster", "permissions", "-add-service=api", "-remove-service=db", "c1")
+    cluster.order("cluster", "permissions", "-group=web", "-add-service=cache")
     cluster.order("cluster", "rotate")
     cluster.save_when("s1", "c1", "web-1")
+
+    retired = cluster.start("c2", "127.0.22.4", "join", cluster.order("cluster", "invite"))
+    cluster.save_when("s1", "c1", "c2", "web-1")
+    retired.kill()
+    cluster.order("cluster", "retire", "c2")
 
     web.kill()
     cluster.save_when("s1", "c1")

@@ -112,7 +112,7 @@ const DENIED: Kind = |text| state::Error::from(Denied::quoted(text)).into();
 const NOT_FOUND: Kind = |text| state::Error::not_found(text).into();
 
 /// The errors that are known by the start of their text.
-const BY_START: [(&str, Kind); 23] = [
+const BY_START: [(&str, Kind); 25] = [
     ("ACL bootstrap no longer allowed", Error::AlreadyBootstrapped),
     ("rpc: can't find ", Error::UnknownMethod),
     ("Cannot resolve root ACL", DENIED),
@@ -125,6 +125,8 @@ const BY_START: [(&str, Kind); 23] = [
     ("OIDC login failed: ", INVALID),
     ("Several nodes have a service with the ID ", INVALID),
     ("Unknown external check ", NOT_FOUND),
+    ("a host may have at most ", INVALID),
+    ("a service or a policy cannot be both ", INVALID),
     ("cannot match more than ", INVALID),
     ("failed config entry lookup: index error: ", INVALID),
     ("name either a node or a group", INVALID),

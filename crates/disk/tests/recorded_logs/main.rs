@@ -45,6 +45,7 @@ levels! {
     level_10_replays_its_own_log: 10,
     level_11_replays_its_own_log: 11,
     level_12_replays_its_own_log: 12,
+    level_13_replays_its_own_log: 13,
 }
 
 fn replay_level(level: Level) {
@@ -69,18 +70,29 @@ fn differences(recording: &Recording, states: impl Iterator<Item = State>, level
     recording.states().filter_map(compare).collect()
 }
 
-/// Such a cluster begins with a snapshot, so its server starts on the recorded files.
 #[test]
 fn a_managed_cluster_replays_its_own_log() {
-    let recording = Recording::all("members-11").remove(0);
+    let all = ["Advance", "Expel", "Forget", "Invite", "Join", "Reissue", "Renew", "Revoke", "Rotate"];
+    replay_members(Level::MEMBERS, &all);
+}
+
+#[test]
+fn a_managed_cluster_replays_retirements_and_permissions() {
+    let all =
+        ["Advance", "Expel", "Forget", "Invite", "Join", "Permit", "Reissue", "Renew", "Retire", "Revoke", "Rotate"];
+    replay_members(Level::TIMELINE, &all);
+}
+
+/// Such a cluster begins with a snapshot, so its server starts on the recorded files.
+fn replay_members(level: Level, commands: &[&str]) {
+    let recording = Recording::all(&format!("members-{level}")).remove(0);
     let log = disk::open(recording.dir()).unwrap();
     let entries = log.entries(log.first_index(), log.last_index() + 1, u64::MAX).unwrap();
     let kinds = entries.iter().filter_map(|entry| match codec::decode(&entry.data) {
         Ok(Some(Command::Member(command))) => format!("{command:?}").split('(').next().map(str::to_owned),
         _ => None,
     });
-    let all = ["Advance", "Expel", "Forget", "Invite", "Join", "Reissue", "Renew", "Revoke", "Rotate"];
-    assert_eq!(Vec::from_iter(kinds.collect::<BTreeSet<_>>()), all);
+    assert_eq!(Vec::from_iter(kinds.collect::<BTreeSet<_>>()), commands);
 
     let id = std::fs::read_to_string(recording.dir().join("node-id")).unwrap();
     let (sender, states) = mpsc::channel();
@@ -92,7 +104,7 @@ fn a_managed_cluster_replays_its_own_log() {
         codec::write_state(&state, &mut bytes).unwrap();
         codec::read_state(&bytes[..], Limits::default()).unwrap()
     });
-    let faults = differences(&recording, archived, Level::MEMBERS);
+    let faults = differences(&recording, archived, level);
     assert!(faults.is_empty(), "{}", faults.concat());
 }
 

@@ -708,10 +708,8 @@ impl Delegate for Pool {
     }
 
     fn may_move_early(&self, claimant: &Node, answers: &dyn Fn(&str) -> bool) -> bool {
-        let is_same = |known| identity::is_same_voter(known, &Member::candidate(claimant));
-        let is_running_server = |member: &Member| identity::is_server(member) && answers(&member.name);
-
-        self.roster.get(&claimant.name).is_some_and(is_same) && !self.roster.members().any(is_running_server)
+        let known = self.roster.get(&claimant.name);
+        known.is_some_and(|known| identity::has_moved(known, claimant, self.roster.members(), answers))
     }
 
     fn joined(&mut self, now: Now, node: &Node, _outputs: &mut Vec<io::Output>) {

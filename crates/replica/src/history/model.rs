@@ -60,7 +60,6 @@ const TWO_FILES: Bounds = Bounds { files: 2, disks: 0, elections: 0, writes: 1, 
 fn keeps_the_invariants(bounds: Bounds, states_min: usize) {
     let Exploration { states, breaches } = explore(bounds, Planted::Nothing, None);
 
-    println!("{bounds:?}: {states} states");
     assert!(breaches.is_empty(), "{breaches:?}");
     assert!(states >= states_min, "only {states} states");
 }
@@ -92,7 +91,6 @@ fn each_planted_fault_is_found() {
     ] {
         let found = explore(TWO_ELECTIONS, planted, Some(breach)).breaches;
 
-        println!("{planted:?}: {breach:?} after {:?}", found.get(&breach));
         assert!(found.contains_key(&breach), "{planted:?} has caused only {found:?}");
     }
 }

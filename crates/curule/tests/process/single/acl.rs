@@ -238,6 +238,7 @@ fn sample_request(method: &str, pattern: &str, known: &CreatedIds) -> SampleRequ
         ("PUT" | "DELETE", "/v1/query/") => {
             ask(&format!("/v1/query/{}", known.query), r#"{"Name": "*", "Service": {"Service": "*"}}"#, Refused)
         }
+        ("GET", "/v1/service-history/") => ask("/v1/service-history/*", "", ProtectedData),
         ("GET", "/v1/session/info/") => ask(&format!("/v1/session/info/{}", known.session), "", ProtectedData),
         ("GET", "/v1/session/node/") => ask("/v1/session/node/*-agent", "", ProtectedData),
         ("GET", "/v1/session/list") => ask(pattern, "", ProtectedData),

@@ -13,6 +13,7 @@ pub(super) mod tests;
 
 use super::PROTOCOL_MAX;
 use super::member::{Member, MemberStatus, TAGS_MAX, Tags, encode_tags};
+use crate::delegate::Node;
 
 const CLUSTER_TAG: &str = "curule_cluster";
 const SIDE_TAG: &str = "curule_side";
@@ -72,8 +73,19 @@ fn is_live(member: &Member) -> bool {
     !matches!(member.status, MemberStatus::Left | MemberStatus::Failed)
 }
 
+/// A voter counts as moved if no server answers at its known address. `answers` tells that by name.
+pub(super) fn has_moved<'m>(
+    known: &Member,
+    claimant: &Node,
+    mut members: impl Iterator<Item = &'m Member>,
+    answers: &dyn Fn(&str) -> bool,
+) -> bool {
+    is_same_voter(known, &Member::candidate(claimant))
+        && !members.any(|member| is_server(member) && answers(&member.name))
+}
+
 /// Whether both have one node ID, and vote in one history.
-pub(super) fn is_same_voter(one: &Member, other: &Member) -> bool {
+fn is_same_voter(one: &Member, other: &Member) -> bool {
     let side = Identity::read(&one.tags).side;
     matches!(side, Side::Of(_)) && side == Identity::read(&other.tags).side && one.tag("id") == other.tag("id")
 }
