@@ -15,6 +15,7 @@ pub struct Flags {
     pub config_paths: Vec<String>,
     pub config_format: Option<String>,
     pub dev: bool,
+    pub free_ports: bool,
     /// `-hcl`: fragments that override everything else.
     pub hcl: Vec<String>,
     /// Deprecations.
@@ -51,6 +52,7 @@ enum Target {
     ConfigPath,
     ConfigFormat,
     Dev,
+    FreePorts,
     Hcl,
 }
 
@@ -119,6 +121,11 @@ const AGENT_FLAGS: &[AgentFlag] = &[
         "Allow script checks, also those registered over HTTP.",
     ),
     flag("encrypt", Target::Text("encrypt"), "Key for gossip encryption."),
+    flag(
+        "free-ports",
+        Target::FreePorts,
+        "With -dev: use free ports, and print them as one line of JSON when ready. The log goes to standard error.",
+    ),
     flag("grpc-port", Target::Integer("ports.grpc"), "Port for gRPC."),
     flag("grpc-tls-port", Target::Integer("ports.grpc_tls"), "Port for gRPC over TLS."),
     flag("hcl", Target::Hcl, "Configuration in HCL, winning over all files and flags. Repeatable."),
@@ -201,7 +208,7 @@ impl std::error::Error for FlagError {}
 pub fn all() -> Vec<Flag> {
     let flags = AGENT_FLAGS.iter().map(|flag| {
         let kind = match flag.target {
-            Target::Bool(_) | Target::Dev => Kind::MaybeBool,
+            Target::Bool(_) | Target::Dev | Target::FreePorts => Kind::MaybeBool,
             Target::Integer(_) => Kind::MaybeInt,
             Target::Text(_) | Target::ConfigFormat => Kind::MaybeText,
             Target::Texts(_) | Target::Pairs(_) | Target::ConfigPath | Target::Hcl => Kind::List,
@@ -225,6 +232,7 @@ impl Flags {
             config_paths: parsed.lists(&["config-dir", "config-file"]),
             config_format: parsed.given("config-format").map(str::to_owned),
             dev: parsed.bool("dev"),
+            free_ports: parsed.bool("free-ports"),
             hcl: parsed.list("hcl"),
             ..Flags::default()
         };
@@ -241,7 +249,7 @@ impl Flags {
                     let pairs = pairs.map(|(key, value)| (key.to_owned(), value.to_owned()));
                     (path, Setting::TextMap(pairs.collect()))
                 }
-                Target::ConfigPath | Target::ConfigFormat | Target::Dev | Target::Hcl => continue,
+                Target::ConfigPath | Target::ConfigFormat | Target::Dev | Target::FreePorts | Target::Hcl => continue,
             };
             flags.written.put(path, setting);
         }

@@ -30,8 +30,8 @@ use crate::pid_file::PidFile;
 use crate::role::Role;
 use crate::systemd::Systemd;
 use crate::{
-    COMPATIBLE_VERSION, auto_reload, banner, data_lock, definitions, initial_config, member, node_id, rate_limits,
-    settings, usage, watches,
+    COMPATIBLE_VERSION, auto_reload, banner, data_lock, definitions, free_ports, initial_config, member, node_id,
+    rate_limits, settings, usage, watches,
 };
 
 /// How long readiness waits for the join. By default, systemd stops a unit that is not ready after 90 s.
@@ -59,8 +59,9 @@ pub(crate) fn run(name: &str, arguments: &[String]) -> u8 {
             return 1;
         }
     };
-    let inherited = match Inherited::of_environment() {
-        Ok(inherited) => inherited,
+    let prepared = with_free_ports(flags, arguments).and_then(|line| Ok((line, Inherited::of_environment()?)));
+    let ((flags, arguments, _ports), inherited) = match prepared {
+        Ok(prepared) => prepared,
         Err(error) => {
             eprintln!("==> {error}");
             return 1;
@@ -68,7 +69,7 @@ pub(crate) fn run(name: &str, arguments: &[String]) -> u8 {
     };
     match tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("curule").build() {
         Ok(tokio) => {
-            let code = tokio.block_on(serve(flags, arguments.to_vec(), inherited));
+            let code = tokio.block_on(serve(flags, arguments, inherited));
             // Dropping the tasks kills the programs of checks. A blocked thread may never end.
             tokio.shutdown_timeout(Duration::from_secs(1));
             code
@@ -78,6 +79,23 @@ pub(crate) fn run(name: &str, arguments: &[String]) -> u8 {
             1
         }
     }
+}
+
+/// A reload reads the command line again, so the ports of `-free-ports` become part of it.
+fn with_free_ports(
+    flags: Flags,
+    arguments: &[String],
+) -> Result<(Flags, Vec<String>, Option<free_ports::Block>), String> {
+    if !flags.free_ports {
+        return Ok((flags, arguments.to_vec(), None));
+    }
+    if !flags.dev {
+        return Err("-free-ports needs -dev".to_owned());
+    }
+
+    let block = free_ports::Block::find()?;
+    let arguments = block.with_ports(arguments);
+    Ok((Flags::parse(&arguments).map_err(|error| error.to_string())?, arguments, Some(block)))
 }
 
 /// Everything that is loaded before the agent starts.
@@ -97,10 +115,11 @@ impl Prepared {
     fn new(flags: Flags, arguments: Vec<String>) -> Result<Self, String> {
         let started = SystemTime::now();
         let files = auto_reload::Files::of_configuration(&flags);
+        let uses_stderr = flags.free_ports;
         let loaded = config::load_here(flags).map_err(|error| error.to_string())?;
         let Loaded { runtime, warnings } = definitions::checked(loaded)?;
         crate::files::require_features(&runtime)?;
-        let logbook = Logbook::install(settings::logbook(&runtime)?)
+        let logbook = Logbook::install(observe::logbook::Config { uses_stderr, ..settings::logbook(&runtime)? })
             .map_err(|error| format!("Failed to setup logging: {error}"))?;
         let files = files.with_identities(&runtime);
         let identities = Identities::load(&runtime)?;
@@ -123,6 +142,7 @@ impl Prepared {
 
 #[expect(clippy::disallowed_macros, reason = "prints before the agent runs")]
 async fn serve(flags: Flags, arguments: Vec<String>, inherited: Inherited) -> u8 {
+    let announces_ports = flags.free_ports;
     // First of all: a signal that comes early must not kill the process.
     let prepared = orders::listen().and_then(|orders| Ok((orders, Prepared::new(flags, arguments)?)));
     let ((orders, mut inbox), prepared) = match prepared {
@@ -146,7 +166,12 @@ async fn serve(flags: Flags, arguments: Vec<String>, inherited: Inherited) -> u8
         }
     };
     let code = match started {
-        Ok(running) => running.serve(inbox).await,
+        Ok(running) => {
+            if announces_ports {
+                tokio::spawn(free_ports::announce(running.role.agent().clone(), running.runtime.lock().clone()));
+            }
+            running.serve(inbox).await
+        }
         Err(error) => {
             tracing::error!(target: "agent", error, "Error starting agent");
             1

@@ -1,4 +1,4 @@
-//! The startup banner. It has all of Consul's lines, because scripts parse them, and one that names Curule.
+//! The startup banner. It has all of Consul's lines, because scripts parse them, and a few about Curule.
 
 use std::fmt::Write as _;
 
@@ -60,6 +60,13 @@ pub(crate) fn text(runtime: &Runtime, node_id: &str) -> String {
 
     let api::Build { version, commit } = BUILD;
     let _ = writeln!(text, "\n==> This is Curule {version} ({commit}), compatible with Consul {COMPATIBLE_VERSION}.");
+    if let Some(address) = crate::free_ports::reachable(&addresses.http).filter(|_| runtime.ui.enabled) {
+        let _ = writeln!(text, "    The UI is at http://{address}{}", runtime.ui.content_path);
+    }
+    if runtime.dev_mode {
+        text.push_str("    -dev keeps no data: keys and services are lost when this agent stops.\n");
+    }
+
     text.push_str("\n==> Log data will now stream in as it occurs:\n\n");
     text
 }

@@ -15,6 +15,7 @@ mod definitions;
 mod enrollment;
 mod exec_command;
 mod files;
+mod free_ports;
 mod grpc;
 mod identities;
 mod inherited;

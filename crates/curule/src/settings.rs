@@ -294,7 +294,7 @@ pub(crate) fn logbook(runtime: &Runtime) -> Result<logbook::Config, String> {
     });
     files::log_file(&written.file)?;
     let syslog = written.enable_syslog.then(|| written.syslog_facility.clone());
-    Ok(logbook::Config { level, json: written.json, file, syslog, held: true })
+    Ok(logbook::Config { level, json: written.json, file, syslog, held: true, uses_stderr: false })
 }
 
 pub(crate) fn telemetry(runtime: &Runtime) -> telemetry::Config {

@@ -126,11 +126,13 @@ pub struct Config {
     pub syslog: Option<String>,
     /// Whether the terminal's lines wait until [`Logbook::release`], so that they come after the banner.
     pub held: bool,
+    /// The standard output stays free for other output.
+    pub uses_stderr: bool,
 }
 
 impl Default for Config {
     fn default() -> Self {
-        Config { level: Level::Info, json: false, file: None, syslog: None, held: false }
+        Config { level: Level::Info, json: false, file: None, syslog: None, held: false, uses_stderr: false }
     }
 }
 
@@ -170,7 +172,7 @@ impl Logbook {
         let file = config.file.map(|file| file_outlet(file, notice)).transpose()?;
         let syslog = config.syslog.as_deref().map(syslog_outlet).transpose()?;
         let write = move |line: &[u8]| terminal.write_all(line).and_then(|()| terminal.flush());
-        let terminal = Outlet::start("stdout", write, notice)?;
+        let terminal = Outlet::start(if config.uses_stderr { "stderr" } else { "stdout" }, write, notice)?;
         if config.held {
             terminal.hold();
         }
@@ -190,7 +192,9 @@ impl Logbook {
     /// use. Call [`Logbook::flush`] before the process exits.
     #[expect(clippy::disallowed_methods, reason = "only the outlet's thread writes")]
     pub fn install(config: Config) -> io::Result<Arc<Logbook>> {
-        let logbook = Logbook::new(config, Box::new(io::stdout()))?;
+        let terminal: Box<dyn Write + Send> =
+            if config.uses_stderr { Box::new(io::stderr()) } else { Box::new(io::stdout()) };
+        let logbook = Logbook::new(config, terminal)?;
         Arc::clone(&logbook).report_panics()?;
         let subscriber = tracing_subscriber::registry().with(logbook.layer());
         if tracing::subscriber::set_global_default(subscriber).is_err() {
