@@ -7,10 +7,10 @@ import sys
 from pathlib import Path
 
 from counts import Counts
+from harness.namespaces import NAMESPACES
 
 # A run ends with this program, even after a SIGKILL.
 LEASH = ["setpriv", "--pdeathsig=KILL"]
-NAMESPACES = ["unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
 # The shell stays as the first process, and collects orphans.
 INIT = ["sh", "-c", '"$@"; exit', "sh"]
 PLAY = Path(__file__).with_name("play.py")

@@ -15,10 +15,10 @@ from pathlib import Path
 sys.path.append(str(Path(__file__).resolve().parents[1]))
 
 from faults import BY_HAND, FAULTS, MANAGED
+from harness.namespaces import NAMESPACES
 from run import run
 from schedule import Schedule, plan, single
 
-NAMESPACES = ["unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
 # A run ends with this program, even after a SIGKILL.
 LEASH = ["setpriv", "--pdeathsig=KILL"]
 WITH_LOOPBACK = ["sh", "-c", 'ip link set lo up && exec "$@"', "sh"]

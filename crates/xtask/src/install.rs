@@ -114,8 +114,7 @@ pub(crate) fn debian_packages(packages: &[&str], reason: &str) -> Result<()> {
 
 /// Installs a Debian package; `reason` tells the user why it is needed.
 pub(crate) fn install(package: &str, reason: &str) -> Result<()> {
-    let root = Command::new("id").arg("-u").output().is_ok_and(|id| id.stdout.trim_ascii() == b"0");
-    if !root || !succeeds(Command::new("apt-get").arg("--version")) {
+    if !crate::namespaces::is_root() || !succeeds(Command::new("apt-get").arg("--version")) {
         bail!("{package} is missing, and only root can install it, with apt-get: {reason}");
     }
     eprintln!("==> {package} is missing; installing it");

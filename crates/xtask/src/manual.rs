@@ -11,7 +11,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context as _, Result, ensure};
 
 use crate::install::{debian_packages, unpack};
-use crate::namespaces::NAMESPACES;
+use crate::namespaces::{NAMESPACES, as_root};
 use crate::package;
 use crate::queue::{Job, Load};
 use crate::step::{output, run, shell};
@@ -146,7 +146,7 @@ impl Page {
         command.envs(agent.iter().map(|agent| ("CONSUL_HTTP_ADDR", agent.http.to_string())));
         match self.place {
             Place::OwnNetwork => {
-                command.args(NAMESPACES).args(["--map-root-user", "sh", "-c", "ip link set lo up && bash page.sh"])
+                command.args(NAMESPACES).args(as_root()).args(["sh", "-c", "ip link set lo up && bash page.sh"])
             }
             Place::FreshDebian => {
                 command.args(NAMESPACES).arg(absolute("tests/manual/boot.sh")?).arg(absolute(DEBIAN_ROOT)?)

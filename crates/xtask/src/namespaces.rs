@@ -13,8 +13,17 @@ pub(crate) const NEEDS_ROOT: &str = "it needs root, or user namespaces";
 pub(crate) fn in_own_network() -> Command {
     let [unshare, flags @ ..] = NAMESPACES;
     let mut command = Command::new(unshare);
-    command.args(flags).args(["--map-root-user", "sh", "-c", r#"ip link set lo up && exec "$@""#, "sh"]);
+    command.args(flags).args(as_root()).args(["sh", "-c", r#"ip link set lo up && exec "$@""#, "sh"]);
     command
+}
+
+/// In a user namespace, the real root could not enter another user's home, where the checkout may be.
+pub(crate) fn as_root() -> Option<&'static str> {
+    (!is_root()).then_some("--map-root-user")
+}
+
+pub(crate) fn is_root() -> bool {
+    Command::new("id").arg("-u").output().is_ok_and(|id| id.stdout.trim_ascii() == b"0")
 }
 
 pub(crate) fn available() -> Result<()> {

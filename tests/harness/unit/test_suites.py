@@ -9,9 +9,10 @@ import tempfile
 import unittest
 from pathlib import Path
 
+from harness.namespaces import NAMESPACES
+
 HERE = Path(__file__).resolve().parent
 TESTS = HERE.parents[1]
-NAMESPACES = ["unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
 ISOLATED = [*NAMESPACES, "sh", "-c", 'ip link set lo up && "$@"; exit', "sh"]
 BINARY_VARIABLES = ("CURULE_BINARY", "CURULE_BIN", "CONSUL_BINARY", "OTHER_BINARY", "START_OTHER")
 MESSAGES = {"none": "", "panic": "panicked at planted.rs", "exit": "has ended by itself"}
