@@ -1,11 +1,12 @@
 """Where the agent is, as every tool around Consul finds it: CONSUL_HTTP_ADDR, CONSUL_HTTP_TOKEN, CONSUL_HTTP_SSL."""
 
 import os
+from typing import Any
 
 DEFAULT = "127.0.0.1:8500"
 
 
-def location():
+def location() -> tuple[str, str, int]:
     """Scheme, host and port out of CONSUL_HTTP_ADDR, with or without a scheme."""
     given = os.environ.get("CONSUL_HTTP_ADDR", DEFAULT)
     scheme = "https" if os.environ.get("CONSUL_HTTP_SSL", "").lower() in ("1", "true") else "http"
@@ -15,7 +16,7 @@ def location():
     return scheme, host, int(port)
 
 
-def client():
+def client() -> Any:
     """A client for that agent; both `python-consul` and `py-consul` provide this module."""
     import consul
 
@@ -23,7 +24,12 @@ def client():
     return consul.Consul(host=host, port=port, scheme=scheme, token=os.environ.get("CONSUL_HTTP_TOKEN"))
 
 
-def url(path):
+def url(path: str) -> str:
     """The address of an API path, for plain HTTP clients."""
     scheme, host, port = location()
     return f"{scheme}://{host}:{port}{path}"
+
+
+def headers() -> dict[str, str]:
+    """The token, for plain HTTP clients."""
+    return {"X-Consul-Token": os.environ.get("CONSUL_HTTP_TOKEN", "")}

@@ -5,20 +5,22 @@
 """
 
 import argparse
+import sys
 
 import agent
 
 
 def deregister(client, instance):
     """Deregisters by id. Deregistering at the catalog instead would not last: the agent would bring it back."""
-    client.agent.service.deregister(instance)
+    return client.agent.service.deregister(instance)
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("id", nargs="+")
     for instance in parser.parse_args().id:
-        deregister(agent.client(), instance)
+        if not deregister(agent.client(), instance):
+            sys.exit(f"this agent has no instance {instance}")
         print(f"{instance} deregistered")
 
 

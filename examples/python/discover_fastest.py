@@ -30,7 +30,7 @@ def passing(name, near=None, tag=None):
         query["near"] = near
     if tag:
         query["tag"] = tag
-    answer = requests.get(agent.url(f"/v1/health/service/{name}"), params=query, timeout=10)
+    answer = requests.get(agent.url(f"/v1/health/service/{name}"), params=query, headers=agent.headers(), timeout=10)
     answer.raise_for_status()
     return [
         (row["Service"]["ID"], row["Service"]["Address"] or row["Node"]["Address"], row["Service"]["Port"])

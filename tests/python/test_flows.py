@@ -180,6 +180,7 @@ class Flows(Case):
         self.assertEqual(run("deregister", instance), f"{instance} deregistered")
         eventually("gone", lambda: run("list_services", name) == "")
         run("discover_fastest", name, code=1)
+        run("deregister", instance, code=1)
 
 
 class Api(Case):

@@ -116,12 +116,12 @@ fn grpc_for_go() -> Result<PathBuf> {
     Ok(program)
 }
 
-/// The main job with py-consul and on a bad disk, the gRPC libraries, and the tests of the harness and the soak.
+/// The main job with py-consul and on a bad disk, the gRPC libraries, the wheel, and the tests of the harness and the soak.
 pub(crate) fn others() -> Result<Vec<Job>> {
     let [_, (name, packages)] = CLIENTS;
     let mut jobs = with_each_agent(name, &environment(name, packages, "consul, requests")?);
 
-    jobs.extend([on_bad_disk()?, grpc_libraries()?, harness()?, soak_verdict()?]);
+    jobs.extend([on_bad_disk()?, grpc_libraries()?, wheel()?, harness()?, soak_verdict()?]);
     Ok(jobs)
 }
 
@@ -151,6 +151,16 @@ fn flows(name: &str, python: &Path, folder: &str, start_agent: impl FnOnce(&Path
     job.costing(Load::Light, 30)
 }
 
+pub(crate) fn wheel_environment() -> Result<PathBuf> {
+    let packages = ["hatchling==1.27.0", "pytest==8.4.2", "pytest-xdist==3.8.0", "py-consul==1.8.0"];
+    environment("wheel", &packages, "hatchling, xdist, consul")
+}
+
+fn wheel() -> Result<Job> {
+    let tests = isolated_tests(&wheel_environment()?, "tests/python/wheel")?;
+    Ok(Job::tests("the wheel and its fixture", tests).costing(Load::Medium, 40).needing(&namespaces::available()))
+}
+
 fn harness() -> Result<Job> {
     let tests = with_own_agents(Command::new("python3"), "tests/harness/unit")?;
     Ok(Job::tests("a panic or an exit of an agent fails each suite", tests).costing(Load::Medium, 30))
@@ -177,7 +187,8 @@ pub(crate) fn envoy() -> Result<()> {
 
 /// Checks the Python programs, except those for the web UI.
 pub(crate) fn lint() -> Result<Job> {
-    let python = environment("lint", &["mypy==1.18.2", "ruff==0.14.0"], "mypy, ruff")?;
+    let python =
+        environment("lint", &["mypy==1.18.2", "ruff==0.14.0", "pytest==8.4.2", "hatchling==1.27.0"], "mypy, ruff")?;
     let module = |arguments: &str| {
         let mut command = Command::new(&python);
         command.env("MYPYPATH", SEARCH_PATH).arg("-m").args(arguments.split(' '));
@@ -191,7 +202,9 @@ pub(crate) fn lint() -> Result<Job> {
         "mypy --strict --exclude tests/storm/unit tests/storm",
         "mypy --strict --ignore-missing-imports tests/everyday",
         "ruff check --no-cache tests/twin tests/storm tests/python/bad_disk tests/python/proxyless tests/platforms",
-        "ruff check --no-cache tests/everyday tests/harness tests/soak",
+        "mypy --strict --ignore-missing-imports packaging/python examples/python/lock.py examples/python/live_config.py",
+        "ruff check --no-cache tests/everyday tests/harness tests/soak tests/python/wheel packaging/python examples/python",
+        "ruff format --no-cache --check tests/python/wheel packaging/python",
         "ruff format --no-cache --check tests/twin tests/storm tests/everyday tests/harness tests/platforms tests/soak",
     ];
     Ok(Job::commands("types and lints of the Python programs", lints.map(module)).costing(Load::Medium, 30))

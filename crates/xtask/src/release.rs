@@ -31,9 +31,10 @@ pub(crate) fn release(binary: Option<&str>) -> Result<()> {
 
     let mut steps = Steps::new(usize::from(binary.is_none()) + 1 + PAGES.len() + upgrade::STEPS);
     let binary = package::given_or_built(binary, &mut steps)?;
-    steps.announce("tarball, Debian package and container image");
+    steps.announce("tarball, Debian package, container image and wheel");
     let draft = tempfile::tempdir_in("target").context("no temporary directory")?;
     let files = package::build(&binary, draft.path())?;
+    let wheel = package::wheel(&binary, draft.path())?;
 
     let installed = tempfile::tempdir().context("no temporary directory")?;
     let [_, deb, _] = &files;
@@ -44,7 +45,7 @@ pub(crate) fn release(binary: Option<&str>) -> Result<()> {
     }
     upgrade::to_binary(&previous, &programs.join("curule"), &mut steps)?;
 
-    let names = files.iter().filter_map(|file| file.file_name());
+    let names = files.iter().chain([&wheel]).filter_map(|file| file.file_name());
     let sums = output(Command::new("sha256sum").args(names).current_dir(&draft))?;
     fs::write(draft.path().join("SHA256SUMS"), format!("{sums}\n"))?;
     run(Command::new("chmod").arg("755").arg(draft.path()))?;

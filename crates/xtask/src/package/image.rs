@@ -95,6 +95,8 @@ fn programs(binary: &Path) -> Result<Tree> {
     root.link("usr/lib/ssl/cert.pem", "/etc/ssl/certs/ca-certificates.crt")?;
     root.write("usr/lib/ssl/openssl.cnf", "", FILE)?;
     run(Command::new("cp").arg("--archive").arg(TIME_ZONES).arg(root.path("usr/share")))?;
+    // On some build machines, everyone may write to these files.
+    run(Command::new("chmod").args(["--recursive", "go-w"]).arg(root.path(TIME_ZONES)))?;
     let users = format!("root:x:0:0::/root:/bin/sh\nconsul:x:{USER}:{GROUP}::/home/consul:/bin/false\n");
     root.write("etc/passwd", users, FILE)?;
     root.write("etc/group", format!("root:x:0:\nconsul:x:{GROUP}:\n"), FILE)?;

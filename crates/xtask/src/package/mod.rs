@@ -1,4 +1,4 @@
-//! `package`: builds a tarball, a Debian package and a container image from the files in `packaging/`.
+//! `package`: builds a tarball, a Debian package, a container image and a wheel from the files in `packaging/`.
 //!
 //! It runs on Debian or Ubuntu. The tarball and the package need at least the C library of the machine that built them.
 
@@ -8,6 +8,7 @@ mod man;
 mod manual;
 mod others;
 mod tree;
+mod wheel;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,21 +19,23 @@ use anyhow::{Context as _, Result};
 use self::manual::add_manual;
 pub(crate) use self::others::for_other;
 use self::tree::{FILE, PROGRAM, Tree};
+pub(crate) use self::wheel::wheel;
 use crate::install::debian_packages;
 use crate::step::{Steps, cargo, output, run};
 
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The Debian packages that building needs.
-pub(crate) const TOOLS: [&str; 9] =
-    ["dpkg-dev", "busybox", "tini", "curl", "ca-certificates", "jq", "openssl", "dumb-init", "tzdata"];
+pub(crate) const TOOLS: [&str; 10] =
+    ["dpkg-dev", "busybox", "python3-venv", "tini", "curl", "ca-certificates", "jq", "openssl", "dumb-init", "tzdata"];
 
 /// Packages `binary`, or else a fully optimized build.
 pub(crate) fn package(binary: Option<&str>) -> Result<()> {
     debian_packages(&TOOLS, "the packages are built with it")?;
     let mut steps = Steps::new(1 + usize::from(binary.is_none()));
     let binary = given_or_built(binary, &mut steps)?;
-    steps.announce("tarball, Debian package and container image");
-    for path in build(&binary, Path::new("target/packages"))? {
+    steps.announce("tarball, Debian package, container image and wheel");
+    let dir = Path::new("target/packages");
+    for path in build(&binary, dir)?.into_iter().chain([wheel(&binary, dir)?]) {
         println!("{}", path.display());
     }
     steps.done();
@@ -68,6 +71,7 @@ fn installed_files(binary: &Path, emulator: &[&str]) -> Result<Tree> {
         ("packaging/consul.service", "usr/lib/systemd/system/consul.service"),
         ("packaging/consul.socket", "usr/lib/systemd/system/consul.socket"),
         ("packaging/curule-user.service", "usr/lib/systemd/system/curule-user.service"),
+        ("packaging/needrestart.conf", "etc/needrestart/conf.d/curule.conf"),
         ("packaging/consul.hcl", "etc/consul.d/consul.hcl"),
         ("packaging/consul.env", "etc/consul.d/consul.env"),
         ("packaging/completions/curule.bash", "usr/share/bash-completion/completions/curule"),

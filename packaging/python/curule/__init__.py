@@ -1,0 +1,77 @@
+"""Starts throw-away Curule agents. Use any client of Consul with them, such as py-consul."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+import tempfile
+import threading
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from importlib import metadata
+from pathlib import Path
+
+__all__ = ["Agent", "StartError", "binary", "dev_agent"]
+
+
+@dataclass(frozen=True)
+class Agent:
+    host: str
+    port: int
+    dns_port: int
+    url: str
+    log_file: Path
+
+
+class StartError(RuntimeError):
+    """The agent has ended, or was not ready in time. The message has its log."""
+
+
+def binary() -> Path:
+    """The command that was installed with this module. It need not be on the PATH."""
+    for file in metadata.files("curule") or []:
+        if file.name in ("curule", "curule.exe"):
+            return Path(str(file.locate())).resolve()
+
+    raise FileNotFoundError("the package curule has no command; install it again")
+
+
+@contextmanager
+def dev_agent(*flags: str, timeout: float = 60) -> Iterator[Agent]:
+    """Runs `curule agent -dev` on free ports, with these further flags. The agent keeps no data."""
+    with ExitStack() as stack:
+        log_file = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="curule-"))) / "agent.log"
+        log = stack.enter_context(log_file.open("wb"))
+
+        command = [str(binary()), "agent", "-dev", "-free-ports", "-log-level=info", *flags]
+        process = stack.enter_context(
+            subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=log)
+        )
+        stack.callback(process.kill)
+
+        line = _first_line(process, timeout)
+        if not line.startswith(b"{"):
+            raise StartError(
+                f"the agent was not ready within {timeout} s, or has ended:\n{log_file.read_text(errors='replace')}"
+            )
+
+        # A runner that is killed runs no cleanup. Its end closes this pipe.
+        if sys.platform != "win32":
+            guard = ["/bin/sh", "-c", f"read -r line; kill -KILL {process.pid}"]
+            stack.callback(stack.enter_context(subprocess.Popen(guard, stdin=subprocess.PIPE)).kill)
+
+        told = json.loads(line)
+        yield Agent(told["host"], told["port"], told["dns_port"], told["url"], log_file)
+
+
+def _first_line(process: subprocess.Popen[bytes], timeout: float) -> bytes:
+    assert process.stdout
+    timer = threading.Timer(timeout, process.kill)
+    timer.start()
+
+    try:
+        return process.stdout.readline()
+    finally:
+        timer.cancel()

@@ -1,0 +1,72 @@
+"""Builds the wheel from CURULE_BINARY, installs it outside of the checkout, and uses it there."""
+
+import os
+import shutil
+import socket
+import subprocess
+import sys
+import sysconfig
+import tempfile
+import unittest
+import venv
+from pathlib import Path
+
+from harness.waiting import Wait
+
+ROOT = Path(__file__).resolve().parents[3]
+
+
+class Wheel(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.home = Path(tempfile.mkdtemp())
+        cls.addClassCleanup(shutil.rmtree, cls.home)
+        venv.create(cls.home / "venv", symlinks=True)
+        cls.python = cls.home / "venv/bin/python"
+
+        # pip, hatchling, pytest and py-consul come from this environment, so nothing is downloaded.
+        cls.environment = {
+            "PYTHONPATH": sysconfig.get_path("purelib"),
+            "CURULE_WHEEL_BINARY": os.environ["CURULE_BINARY"],
+        }
+        install = [
+            cls.python,
+            "-B",
+            "-m",
+            "pip",
+            "install",
+            "--quiet",
+            "--no-index",
+            "--no-cache-dir",
+            "--no-build-isolation",
+            ROOT,
+        ]
+        subprocess.run(install, env=cls.environment, check=True, stdout=sys.stderr)
+
+    def run_python(self, *arguments, **variables):
+        environment = self.environment | variables
+        return subprocess.run(
+            [self.python, *arguments], env=environment, cwd=self.home, capture_output=True, text=True, timeout=300
+        )
+
+    def test_the_examples_pass_side_by_side_and_ignore_the_users_own_cluster(self):
+        shutil.copytree(ROOT / "examples/python", self.home / "examples")
+        done = self.run_python(
+            "-m", "pytest", "-n", "3", "examples", CONSUL_HTTP_ADDR="127.0.0.1:1", CONSUL_HTTP_SSL="true"
+        )
+        self.assertIn("4 passed", done.stdout, done.stderr)
+
+    def test_a_failed_start_shows_the_log(self):
+        done = self.run_python("-c", "import curule\nwith curule.dev_agent('-datacenter=a b'): pass")
+        self.assertRegex(done.stderr, r"(?s)StartError.*==> .*datacenter")
+
+    def test_the_agent_stops_with_its_test_and_with_a_killed_runner(self):
+        for end in ("raise KeyError", "os.kill(os.getpid(), 9)"):
+            program = f"import curule, os\nwith curule.dev_agent() as agent:\n print(agent.port, flush=True)\n {end}"
+            port = int(self.run_python("-c", program, TMPDIR=str(self.home)).stdout)
+            Wait(30).until("the port is closed", lambda: is_closed(port))
+
+
+def is_closed(port):
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) != 0
