@@ -1,5 +1,6 @@
 //! The Python wheel, built from `pyproject.toml`.
 
+use std::fs;
 use std::path::{Path, PathBuf, absolute};
 use std::process::Command;
 
@@ -13,7 +14,12 @@ pub(crate) fn wheel(binary: &Path, dir: &Path) -> Result<PathBuf> {
     let mut build = Command::new(python::wheel_environment()?);
     build.env("CURULE_WHEEL_BINARY", absolute(binary)?);
 
-    let printed = output(build.args(["-B", "-m", "hatchling", "build", "--target=wheel", "--directory"]).arg(dir))?;
-    let name = printed.lines().next_back().and_then(|line| Path::new(line).file_name());
-    Ok(dir.join(name.context("hatchling has named no wheel")?))
+    // `dir` may have the wheels of other versions.
+    let draft = tempfile::tempdir_in(dir).context("no temporary directory")?;
+    output(build.args(["-B", "-m", "hatchling", "build", "--target=wheel", "--directory"]).arg(draft.path()))?;
+
+    let built = fs::read_dir(&draft)?.next().context("hatchling has written no wheel")??;
+    let path = dir.join(built.file_name());
+    fs::rename(built.path(), &path)?;
+    Ok(path)
 }
