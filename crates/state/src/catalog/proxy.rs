@@ -189,7 +189,7 @@ pub struct PeerMeta {
 /// Longest `envoy_hcp_metrics_bind_socket_dir`: with a file name it must fit a Unix socket address.
 const MAX_SOCKET_DIR_BYTES: usize = 70;
 /// Responses and files wrap a service in further levels, and their decoders stop at 128.
-const NESTING_MAX: usize = 100;
+const NESTING_MAX: usize = 122;
 
 /// All errors in the mesh part of `service`, in Consul's order. `for_agent` leaves out values that an agent may
 /// still fill in (the port of a proxy).
@@ -426,6 +426,6 @@ mod tests {
             let service: NodeService = serde_json::from_value(json!({"Proxy": {"Config": config}})).unwrap();
             faults(&service, false).len()
         };
-        assert_eq!([100, 101].map(count), [0, 1]);
+        assert_eq!([122, 123].map(count), [0, 1]);
     }
 }
