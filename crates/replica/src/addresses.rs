@@ -21,7 +21,7 @@ const SEARCH_INTERVAL_NS: i64 = 500_000_000;
 /// An address from which a message has come within this time counts as answering. It covers two heartbeats.
 const HEARD_NS: i64 = 3_000_000_000;
 const FORGOTTEN_NS: i64 = 15_000_000_000;
-/// A copy stays silent for this long after its original has stopped, which may only restart. Gossip waits as long.
+/// A single copy stays silent for this long after its original has stopped, which may only restart. Gossip waits as long.
 const COPY_SILENCE_NS: i64 = 30_000_000_000;
 const SENDERS_MAX: usize = 4 * PEERS_MAX;
 
@@ -56,6 +56,8 @@ pub(crate) struct Addresses {
     next_search: Moment,
     /// This server is a copy, and its original has answered at that time.
     original_seen: Option<Moment>,
+    /// Other members were copied too. Such copies are meant as another cluster, and replace no original.
+    has_fellow_copies: bool,
 }
 
 #[derive(Debug)]
@@ -151,6 +153,19 @@ impl Addresses {
         }
     }
 
+    fn note_original(&mut self, me: u64, configuration: &Configuration, now: Moment) {
+        let is_elsewhere = |(number, address): &(u64, String)| {
+            *number != me && configuration.peers.get(number).is_some_and(|peer| peer.address != *address)
+        };
+
+        self.original_seen = Some(now);
+        self.has_fellow_copies |= self.gossiped.iter().any(is_elsewhere);
+    }
+
+    fn forget_silent_original(&mut self, now: Moment) {
+        self.original_seen.take_if(|seen| !self.has_fellow_copies && now.since_ns(*seen) > COPY_SILENCE_NS);
+    }
+
     fn is_copy(&self) -> bool {
         self.original_seen.is_some()
     }
@@ -218,7 +233,7 @@ impl Replica {
         };
         addresses.moves.retain(is_configured);
         addresses.senders.retain(|_, (_, heard_at)| now.since_ns(*heard_at) < FORGOTTEN_NS);
-        addresses.original_seen.take_if(|seen| now.since_ns(*seen) > COPY_SILENCE_NS);
+        addresses.forget_silent_original(now);
         searches
     }
 
@@ -255,7 +270,7 @@ impl Replica {
             return Ok(());
         }
 
-        self.addresses.original_seen = Some(now);
+        self.addresses.note_original(self.me, &self.node.store().configuration, now);
         self.meet_original(&occupant.address, now)
     }
 

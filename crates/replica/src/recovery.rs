@@ -67,6 +67,8 @@ pub(crate) struct Former {
     cluster: u64,
     /// The servers that went on without the others.
     survivors: BTreeSet<u64>,
+    /// One of them was a server of that history. The others may have dropped its vote since.
+    has_own_survivor: bool,
 }
 
 impl Configuration {
@@ -83,7 +85,9 @@ impl Configuration {
         let moves: Vec<u64> =
             next.peers.values().filter(|peer| self.is_move(peer)).map(|peer| number_of(&peer.address)).collect();
         if level >= Level::REPAIR && (leaves_out || !next.has_voters_of(self) || !moves.is_empty()) {
-            let history = Former { cluster: self.cluster, survivors: next.peers.keys().copied().collect() };
+            let survivors: BTreeSet<_> = next.peers.keys().copied().collect();
+            let has_own_survivor = survivors.iter().any(|number| self.peers.contains_key(number));
+            let history = Former { cluster: self.cluster, survivors, has_own_survivor };
             recovery.remember(history, self.lineage.written > recovery.index);
             let computed = next.peers.keys().chain(&moves).fold(self.cluster, |id, number| mix(id ^ number)).max(1);
             next.cluster = self.memory.unused_id(computed);
@@ -146,8 +150,12 @@ impl Configuration {
     /// Whether a server of the earlier history was recovered into this one. A copy with another node id does not count.
     pub(crate) fn is_recovered_from(&self, earlier: &Configuration) -> bool {
         let lists = self.recovery.iter().flat_map(|recovery| [&recovery.former, &recovery.recent]);
-        let recoveries = lists.flat_map(|list| list.iter().skip_while(|former| former.cluster != earlier.cluster));
-        recoveries.flat_map(|former| &former.survivors).any(|number| earlier.peers.contains_key(number))
+        let mut recoveries = lists.flat_map(|list| list.iter().skip_while(|former| former.cluster != earlier.cluster));
+
+        recoveries.any(|former| {
+            former.cluster == earlier.cluster && former.has_own_survivor
+                || former.survivors.iter().any(|number| earlier.peers.contains_key(number))
+        })
     }
 
     /// Whether both were recovered from one history, with different files.

@@ -96,14 +96,16 @@ impl Server {
     /// Whether the server with this node ID and RPC address may join the cluster.
     pub async fn admission(&self, id: &str, address: &str) -> Admission {
         let is_dismissed = self.shared.position.borrow().configuration.dismissed.contains(&number_of(id));
-        if is_dismissed
-            && Introduction::ask(address, &self.shared.config.dialer).await.ok().is_none_or(|it| it.has_served)
-        {
+        let introduction = || async { Introduction::ask(address, &self.shared.config.dialer).await.ok() };
+        if is_dismissed && introduction().await.is_none_or(|it| it.has_served) {
             return Admission::Refused("it was removed with remove-peer. To add it again, restart it".to_owned());
         }
 
         let own = self.shared.position.borrow().configuration.cluster;
         match ask(&self.shared.config, address, BootstrapRequest::BootstrapStatus).await {
+            Ok(_) if introduction().await.is_some_and(|it| it.is_copy) => {
+                Admission::Refused("it runs on a copy of another server's data directory".to_owned())
+            }
             Ok(other) if other.is_member && other.cluster == own => Admission::Returning,
             Ok(other) if other.cluster == 0 && self.shared.position.borrow().identity.is_outnumbered => {
                 Admission::Refused("a larger history of this cluster is serving; see `curule doctor`".to_owned())

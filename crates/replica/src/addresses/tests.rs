@@ -1,6 +1,6 @@
 //! Server `a` is configured at the address `old`.
 
-use super::{Addresses, HEARD_NS, Occupant};
+use super::{Addresses, COPY_SILENCE_NS, HEARD_NS, Occupant};
 use crate::{Configuration, Moment, number_of};
 
 struct Scene {
@@ -95,4 +95,15 @@ fn the_configured_address_may_be_an_alias() {
 #[test]
 fn gossip_decides_about_a_release_that_tells_no_id() {
     assert_eq!(Scene::gossiping(&["new"]).finds(&[["old", "", ""], ["new", "", ""]]), "new");
+}
+
+#[test]
+fn a_copy_replaces_its_original_only_if_no_other_member_was_copied() {
+    for (heard, stays_silent) in [(&["old"][..], false), (&["old", "new"], true)] {
+        let Scene { mut addresses, configuration, now, .. } = Scene::gossiping(heard);
+        addresses.note_original(number_of("b"), &configuration, now);
+
+        addresses.forget_silent_original(now.after_ns(2 * COPY_SILENCE_NS));
+        assert_eq!(addresses.is_copy(), stays_silent);
+    }
 }

@@ -32,6 +32,7 @@ impl Replica {
         let hello = parcel.history.as_ref().and_then(|note| note.1.as_deref());
         let conflict = self.conflicting_entry(&parcel.message);
         let is_own = conflict.is_none() && self.is_of_own_history(parcel);
+        let was_rival = self.histories.is_rival(from);
         let has_data = hello.is_none_or(|hello| !hello.lacks_data);
 
         let Some(contact) = self.histories.contact(from, now) else { return is_own && hello.is_none() };
@@ -62,6 +63,9 @@ impl Replica {
             }
         }
 
+        if !was_rival && self.histories.is_rival(from) {
+            self.histories.hurry();
+        }
         if let Some(sent) =
             parcel.configuration.as_ref().filter(|sent| is_own && sent.index > self.configuration().index)
         {

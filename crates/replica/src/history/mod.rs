@@ -35,7 +35,7 @@ use self::memory::Abstention;
 pub(crate) use self::memory::Memory;
 pub(crate) use self::rule::Reliance;
 use self::rule::{Decision, Footing, Meeting, Reason};
-use crate::leader::{Admission, Status};
+use crate::leader::{Admission, Member, Status};
 use crate::repair::Loss;
 use crate::{Configuration, Error, Moment, PEERS_MAX, Peer, RaftMessage, Replica, StoreError, number_of};
 
@@ -44,6 +44,8 @@ const HELLO_INTERVAL_NS: i64 = 500_000_000;
 const CURRENT_NS: i64 = 2_000_000_000;
 /// A silent server is forgotten after this time.
 const FORGOTTEN_NS: i64 = 15_000_000_000;
+/// A server that stays out for a rival's writes waits this long for it. Client agents wait as long.
+const REBOOT_NS: i64 = 300_000_000_000;
 /// See [`crate::Settings::asks_first`]. It is time for a join and a few hellos. Rounds begin once the log is replayed.
 const ASKING_ROUNDS: u8 = 6;
 /// The same for a sole voter that only remembers client agents, unless they know another server.
@@ -100,6 +102,8 @@ struct Rival {
     account: Account,
     told_at: Moment,
     has_served: bool,
+    /// This server stays out for it, because it has served and has its own writes.
+    is_awaited: bool,
     /// Both histories, for the operator. Empty until the next round.
     description: String,
 }
@@ -126,9 +130,22 @@ impl Contact {
     fn note_rival(&mut self, account: Account, now: Moment) {
         let known = self.rival.take();
         let has_served = account.hello.serves || known.as_ref().is_some_and(|known| known.has_served);
+        let is_awaited = known.as_ref().is_some_and(|known| known.is_awaited);
         let description = known.map(|known| known.description).unwrap_or_default();
-        self.rival = Some(Rival { account, told_at: now, has_served, description });
+        self.rival = Some(Rival { account, told_at: now, has_served, is_awaited, description });
     }
+}
+
+/// Whether this server has left, or a server with another ID has its address.
+fn is_gone_for_good(peer: &Peer, members: &[Member]) -> bool {
+    members.iter().any(|member| {
+        let has_address = || member.server.as_ref().is_some_and(|it| it.address.to_string() == peer.address);
+        if member.id.eq_ignore_ascii_case(&peer.id) {
+            member.status == Status::Left
+        } else {
+            member.status == Status::Alive && has_address()
+        }
+    })
 }
 
 impl Histories {
@@ -176,6 +193,13 @@ impl Histories {
     pub(crate) fn copy_began(&mut self) {
         self.departure = None;
         self.stored = None;
+    }
+
+    /// A server that has just started must know of other histories before its first election.
+    pub(crate) fn hurry(&mut self) {
+        if !self.has_served && self.asks_for.is_none() {
+            self.next_round = Moment::default();
+        }
     }
 
     pub(crate) fn deadline(&self) -> Option<Moment> {
@@ -330,7 +354,11 @@ impl Replica {
         let patience = FORGOTTEN_NS.max(self.silence_ns());
 
         self.histories.contacts.retain(|_, contact| {
-            if contact.rival.take_if(|rival| !keeps_rivals && now.since_ns(rival.told_at) > patience).is_some() {
+            let may_reboot = |rival: &Rival| rival.is_awaited && !is_gone_for_good(&contact.peer, &self.members);
+            let is_overdue =
+                |rival: &Rival| now.since_ns(rival.told_at) > if may_reboot(rival) { REBOOT_NS } else { patience };
+
+            if contact.rival.take_if(|rival| !keeps_rivals && is_overdue(rival)).is_some() {
                 contact.conflict = None;
             }
             contact.rival.is_some() || now.since_ns(contact.heard_at) <= patience
@@ -385,6 +413,7 @@ impl Replica {
         let effect = if stays_out { ". This server stays out of elections" } else { "" };
         for contact in self.histories.contacts.values_mut() {
             let Some(rival) = &mut contact.rival else { continue };
+            rival.is_awaited = stays_out && rival.has_served && own.lacks_writes_of(&rival.account);
             let caveat = if contact.tip.is_none() { OLDER_RIVAL } else { "" };
 
             // A first question lacks the stored entries. The answer to this round's hello has them.

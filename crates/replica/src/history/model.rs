@@ -57,26 +57,26 @@ const TWO_ELECTIONS: Bounds = Bounds { files: 1, disks: 0, elections: 2, writes:
 const TWO_FILES: Bounds = Bounds { files: 2, disks: 0, elections: 0, writes: 1, stops: 0 };
 
 #[track_caller]
-fn keeps_the_invariants(bounds: Bounds, states_min: usize) {
+fn keeps_the_invariants(bounds: Bounds, expected_states: usize) {
     let Exploration { states, breaches } = explore(bounds, Planted::Nothing, None);
 
     assert!(breaches.is_empty(), "{breaches:?}");
-    assert!(states >= states_min, "only {states} states");
+    assert_eq!(states, expected_states, "the model or a rule has changed");
 }
 
 #[test]
 fn no_state_with_a_lost_disk_breaks_an_invariant() {
-    keeps_the_invariants(LOST_DISK, 10_000);
+    keeps_the_invariants(LOST_DISK, 436_017);
 }
 
 #[test]
 fn no_state_with_two_elections_breaks_an_invariant() {
-    keeps_the_invariants(TWO_ELECTIONS, 10_000);
+    keeps_the_invariants(TWO_ELECTIONS, 72_028);
 }
 
 #[test]
 fn no_state_with_two_files_breaks_an_invariant() {
-    keeps_the_invariants(TWO_FILES, 10_000);
+    keeps_the_invariants(TWO_FILES, 152_101);
 }
 
 #[test]

@@ -21,6 +21,7 @@ impl Replica {
             self.tasks.meet(&self.members, &self.node.store().configuration);
             self.tasks.members_changed(members.len(), now);
             self.members = members;
+            self.histories.hurry();
         }
     }
 

@@ -22,6 +22,8 @@ pub(crate) struct Introduction {
     pub(super) is_current: bool,
     /// It has led or had a leader since it started.
     pub(crate) has_served: bool,
+    /// It has found its original, and does not count for its node ID.
+    pub(crate) is_copy: bool,
     pub(super) term_end: TermEnd,
 }
 
@@ -34,6 +36,7 @@ impl Introduction {
             address: shared.config.address.clone(),
             is_current: position.leader.is_some() && shared.has_caught_up.load(Ordering::Acquire),
             has_served: position.identity.has_served,
+            is_copy: position.identity.is_copy,
             term_end: shared.stats.load().term_end,
         }
     }
@@ -55,7 +58,7 @@ impl RaftReceiver {
     pub(crate) async fn search(self, search: Search) {
         let occupant = async |address: &String| {
             let Introduction { id, address, cluster, is_current, .. } =
-                Introduction::ask(address, &self.dialer).await.ok()?;
+                Introduction::ask(address, &self.dialer).await.ok().filter(|it| !it.is_copy)?;
             Some(Occupant { id, address, cluster, is_current })
         };
 

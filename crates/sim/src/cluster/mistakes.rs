@@ -27,6 +27,40 @@ pub fn run(seed: u64, planted: Planted) -> Outcome {
     Outcome { breaches: verdict.err().into_iter().collect(), figures: site.figures, trace: site.now }
 }
 
+/// A survivor is recovered and takes a write. The lost servers return with one of their own, and the survivor reboots.
+pub fn reboot_beside_returned_servers(seed: u64) -> Result<(), String> {
+    let mut site = Site::new(seed, Planted::Nothing);
+    let lost = [1, 2];
+    site.settle()?;
+    site.resize(3)?;
+
+    site.machines[0].stop();
+    site.pass(5 * SECOND)?;
+    site.write_astray(&lost)?;
+    lost.iter().for_each(|at| site.machines[*at].stop());
+
+    site.machines[0].file = Some(vec![site.machines[0].peer()]);
+    site.start(0)?;
+    site.write(&[0])?;
+    lost.iter().try_for_each(|at| site.start(*at))?;
+    site.pass(10 * SECOND)?;
+    if site.write_astray(&lost)? {
+        return Err(format!("the lost servers serve beside the survivor{}", site.overview()));
+    }
+
+    site.machines[0].stop();
+    site.pass(60 * SECOND)?;
+    if site.write_astray(&lost)? {
+        return Err("the lost servers serve their old data".to_owned());
+    }
+
+    site.start(0)?;
+    site.write(&[0])?;
+    site.pass(SECOND)?;
+    site.decide_against(&lost, &[0])?;
+    site.check_discarded(&lost, true)
+}
+
 impl Site {
     fn live(&mut self) -> Verdict {
         self.settle()?;

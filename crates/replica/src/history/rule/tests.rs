@@ -96,7 +96,9 @@ fn returning_server_joins_only_if_it_is_known_to_lose_nothing() {
     assert_eq!(own.meets(&recovered, Leads), GiveUp(NothingIsLost));
     assert_eq!(own.meets(&recovered, Follows), StayApart);
     assert_eq!(recovered.meets(&own.clone().leading("ab"), Leads), StayApart);
-    assert_eq!(own.meets(&server("pabc", "xX").given("p").leading("p"), Leads), StayApart, "a copy with another ID");
+    let renamed = Account { number: number_of("p"), address: "p".to_owned(), ..server("abc", "xX") };
+    assert_eq!(own.meets(&renamed.given("p").leading("p"), Leads), StayApart, "a copy with another ID");
+    assert_eq!(server("ab", "xXyy").meets(&recovered, Leads), GiveUp(NothingIsLost), "it has dropped the survivor");
 
     own.hello = Hello { stored: Some(lineage("xXyyY")), ..Hello::default() };
     assert_eq!(own.meets(&recovered, Leaderless), StayApart, "the last entry may have been acknowledged");

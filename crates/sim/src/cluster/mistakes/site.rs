@@ -217,7 +217,7 @@ impl Site {
         Err(format!("waited in vain until {what}{}", self.overview()))
     }
 
-    fn overview(&self) -> String {
+    pub(super) fn overview(&self) -> String {
         let describe = |machine: &Machine| {
             let own = machine.replica.as_ref()?;
             let position = (own.role(), own.snapshot_meta(), own.configuration().voters(), own.repair());

@@ -117,6 +117,13 @@ fn nothing_done_to_a_minority_loses_an_acknowledged_write() {
 }
 
 #[test]
+fn returned_servers_wait_while_the_survivor_reboots() {
+    for seed in 1..=5 {
+        assert_eq!(mistakes::reboot_beside_returned_servers(seed), Ok(()), "seed {seed}");
+    }
+}
+
+#[test]
 fn servers_join_a_recovery_after_many_wrong_files() {
     let outcome = mistakes::run(78, Planted::Nothing);
     assert_eq!(outcome.breaches, [""; 0]);
