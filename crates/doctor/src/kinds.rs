@@ -151,8 +151,8 @@ pub(crate) const SEVERAL_LEADERS: Kind = Kind {
     code: "several_leaders",
     severity: Critical,
     summary: "Several servers act as the leader",
-    remedy: "If this lasts, there are two clusters. Save a snapshot of each, and delete no data directory. Servers \
-             from 0.9.2 on report histories_differ, with the command that decides.",
+    remedy: "If this lasts, there are two clusters. Save a snapshot of each, and delete no data directory. If \
+             histories_differ is reported, run its command. Otherwise stop the servers of the one that you give up.",
     manual: "docs/operate/recovery.md#servers-have-different-histories",
     is_logged_elsewhere: false,
 };
@@ -221,7 +221,8 @@ pub(crate) const GOSSIP_BLOCKED: Kind = Kind {
     code: "gossip_blocked",
     severity: Warning,
     summary: "A server answers calls, but not gossip",
-    remedy: "Open port 8301 for TCP and UDP in both directions, and check the gossip key.",
+    remedy: "Open port 8301 for TCP and UDP in both directions, and check the gossip key. If the log says `refusing to \
+             merge two clusters`, stop the server that does not belong, and run `curule join` on this agent.",
     manual: "docs/operate/doctor.md#ports",
     is_logged_elsewhere: false,
 };

@@ -62,6 +62,10 @@ pub trait Delegate {
     fn may_move_early(&self, _claimant: &Node, _answers: &dyn Fn(&str) -> bool) -> bool {
         false
     }
+    /// Whether this claimant gets the name even from a member that answers.
+    fn outranks_holder(&self, _claimant: &Node) -> bool {
+        false
+    }
     fn joined(&mut self, now: Now, node: &Node, outputs: &mut Vec<Output>);
     /// Died (`NodeState::Dead`) or left (`NodeState::Left`).
     fn left(&mut self, now: Now, node: &Node, outputs: &mut Vec<Output>);

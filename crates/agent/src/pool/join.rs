@@ -45,10 +45,18 @@ impl Pool {
     pub(super) async fn join_configured(&self, addresses: &[String]) -> Result<usize, String> {
         let mut errors = Vec::new();
         let addresses = discovered(addresses, &mut errors).await;
-        self.join_any(&addresses, errors).await.map_err(|failure| failure.text)
+        let peers = self.resolve_peers(&addresses, &mut errors).await;
+
+        self.prefer_seeds(&peers).await;
+        self.join_resolved(peers, errors).await.map_err(|failure| failure.text)
     }
 
     pub(super) async fn join_any(&self, addresses: &[String], mut errors: Vec<String>) -> Result<usize, JoinFailure> {
+        let peers = self.resolve_peers(addresses, &mut errors).await;
+        self.join_resolved(peers, errors).await
+    }
+
+    async fn resolve_peers(&self, addresses: &[String], errors: &mut Vec<String>) -> Vec<Peer> {
         let mut peers = Vec::new();
         for written in addresses {
             match resolve(written, self.port()).await {
@@ -56,6 +64,10 @@ impl Pool {
                 Err(error) => errors.push(format!("Failed to resolve {written}: {error}")),
             }
         }
+        peers
+    }
+
+    async fn join_resolved(&self, peers: Vec<Peer>, mut errors: Vec<String>) -> Result<usize, JoinFailure> {
         let mut reached = 0;
         let mut is_other_cluster = false;
         if !peers.is_empty() {

@@ -337,6 +337,13 @@ impl Pool {
         joined.await.map_err(|_| "gossip has stopped".to_owned())
     }
 
+    pub(super) async fn prefer_seeds(&self, peers: &[gossip::io::Peer]) {
+        let addresses = peers.iter().map(|peer| peer.address).collect();
+        let prefer = move |serf: &mut Serf, now, _: &mut Vec<Output>| serf.prefer_seeds(now, addresses);
+        // If gossip has stopped, the join reports that.
+        let _ = self.shared.handle.run(prefer).await;
+    }
+
     pub(super) async fn force_leave(&self, node: &str, prune: bool) -> Result<(), String> {
         let (sender, passed_on) = oneshot::channel();
         let (waiting, node) = (Arc::clone(&self.shared.waiting), node.to_owned());
@@ -362,8 +369,8 @@ impl Pool {
         let _ = self.shared.handle.run(evict).await;
     }
 
-    pub(super) async fn give_up_servers(&self) {
-        let _ = self.shared.handle.run(Serf::give_up_servers).await;
+    pub(super) async fn give_up_members(&self) {
+        let _ = self.shared.handle.run(Serf::give_up_members).await;
     }
 
     pub(super) async fn leave(&self) {

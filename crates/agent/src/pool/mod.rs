@@ -427,7 +427,7 @@ impl Agent {
         Ok(())
     }
 
-    /// Gives up the servers of the own cluster, so that the one at this address accepts the join.
+    /// Gives up the members of the own cluster, so that the one at this address accepts the join.
     pub(crate) async fn change_cluster(&self, address: &str) -> Result<(), String> {
         let pools = self.shared.pools.get().ok_or(NO_POOL)?;
         if self.cluster().server().is_some() {
@@ -436,7 +436,7 @@ impl Agent {
             self.appear_as(migrating).await;
         }
 
-        pools.lan.give_up_servers().await;
+        pools.lan.give_up_members().await;
         let joined = self.join_lan(address).await;
         pools.hides_cluster.fetch_and(joined.is_ok(), Ordering::Relaxed);
         joined.map_err(|failure| failure.text)

@@ -2,7 +2,8 @@
 //!
 //! A name is usually free only some time after its member has died. The layer above may let it move sooner.
 //!
-//! Invariants: a claimant that has run beside a healthy member is a copy, and never gets the name sooner.
+//! Invariants: a claimant that has run beside a healthy member is a copy. It gets the name sooner only if the layer
+//! above knows that the member is the copy.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -48,6 +49,12 @@ impl Memberlist {
         self.claims.0.values().map(|claim| &claim.told.node)
     }
 
+    /// Whether this agent is such a claimant itself.
+    #[must_use]
+    pub fn is_name_taken(&self) -> bool {
+        self.is_name_taken
+    }
+
     /// Forgets old claims, and gives those claimants their names that the layer above takes for moved.
     pub(super) fn settle_claims<D: Delegate>(&mut self, turn: &mut Turn<'_, D>) {
         let roster = &self.roster;
@@ -58,7 +65,10 @@ impl Memberlist {
         let answers = |name: &str| roster.get(name).is_some_and(|member| member.node.state == NodeState::Alive);
         let has_moved = |name: &String, claim: &mut Claim| {
             let is_recent = roster.get(name).is_some_and(|known| known.changed <= claim.first_heard + SUSPECTED_WITHIN);
+            let is_running = turn.now < claim.told.changed + SUSPECTED_WITHIN;
+
             is_recent && !answers(name) && turn.delegate.may_move_early(&claim.told.node, &answers)
+                || is_running && turn.delegate.outranks_holder(&claim.told.node)
         };
         let moved: Vec<_> = self.claims.0.extract_if(.., has_moved).collect();
 

@@ -90,6 +90,8 @@ pub struct Memberlist {
     seq_no: u32,
     roster: Roster,
     claims: Claims,
+    /// The last list of another member had our name at another address.
+    is_name_taken: bool,
     strangers: Strangers,
     /// The last member of another pool that a packet has reported.
     refused: Option<Node>,
@@ -146,6 +148,7 @@ impl Memberlist {
             seq_no: 0,
             roster: Roster::default(),
             claims: Claims::default(),
+            is_name_taken: false,
             strangers: Strangers::default(),
             refused: None,
             suspicions: BTreeMap::new(),

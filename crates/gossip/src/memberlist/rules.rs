@@ -93,6 +93,9 @@ impl Memberlist {
             return;
         };
         let moved = known.node.address != told.node.address;
+        if local && source == Source::List {
+            self.is_name_taken = moved;
+        }
         if moved && !self.may_move(known, now) {
             let known = known.node.clone();
             self.complain(turn, Level::Error, || {

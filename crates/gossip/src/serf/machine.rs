@@ -15,7 +15,6 @@ use super::config::Config;
 use super::coordinates::Coordinates;
 use super::event::{IncomingQueryId, QueryId};
 use super::events::EVENT_SIZE_MAX;
-use super::identity::is_server;
 use super::key::{KeyAnswer, KeyOperation};
 use super::member::{Member, MemberStatus, TAGS_MAX, Tags, encode_tags};
 use super::message::{DIRECT, Leave, Message};
@@ -51,6 +50,8 @@ pub struct Serf {
 /// An operator may kill a member and force it to leave before any other member has noticed the failure. Noticing it
 /// takes no longer than this.
 const FORCED_LEAVE_WAITS: Duration = Duration::from_mins(2);
+/// Longer than the default `retry_interval`.
+const SEEDS_COUNT_FOR: Duration = Duration::from_secs(40);
 
 /// Everything that a member needs to start.
 pub struct Setup {
@@ -205,6 +206,14 @@ impl Serf {
         }
         self.pool.standing = SerfState::Leaving;
         self.pool.record_leave();
+
+        // A leave carries only the name, so it would remove the member that holds it.
+        if self.list.is_name_taken() {
+            self.leaving = Some(Leaving::Lingering { until: now });
+            self.settle(now, Vec::new(), out);
+            return Ok(());
+        }
+
         let name = self.pool.config.name.clone();
         let broadcast = self.announce_leave(now, name, false);
         let until = now + self.pool.config.broadcast_timeout;
@@ -347,10 +356,16 @@ impl Serf {
         self.settle(now, list_out, out);
     }
 
-    /// Takes the other servers for failed, without telling any member. The pool then merges with any cluster.
-    pub fn give_up_servers(&mut self, now: Now, out: &mut Vec<Output>) {
-        let servers = self.members().filter(|member| is_server(member) && member.name != self.pool.config.name);
-        let names: Vec<_> = servers.map(|server| server.name.clone()).collect();
+    /// Call it before a join at these configured addresses. They count only briefly: the servers may later be recovered
+    /// elsewhere, and the old ones may return.
+    pub fn prefer_seeds(&mut self, now: Now, addresses: Vec<SocketAddr>) {
+        self.pool.seeds = Some((addresses, now + SEEDS_COUNT_FOR));
+    }
+
+    /// Takes the other members for failed, without telling any member. The pool then merges with any cluster.
+    pub fn give_up_members(&mut self, now: Now, out: &mut Vec<Output>) {
+        let others = self.members().filter(|member| member.name != self.pool.config.name);
+        let names: Vec<_> = others.map(|member| member.name.clone()).collect();
 
         let mut list_out = Vec::new();
         for name in names {

@@ -101,8 +101,14 @@ pub(crate) fn to_reconnect<'m>(
     }
 
     let servers = failures.clone().filter(|(member, _)| is_server(member) && cluster_of(member).is_some());
-    let last = servers.max_by_key(|(_, at)| *at).filter(|(_, at)| now < *at + PATIENCE);
+    let last = servers.clone().max_by_key(|(_, at)| *at).filter(|(_, at)| now < *at + PATIENCE);
     let Some((last, lost_at)) = last else { return chosen };
+
+    // A single server may only have stood in for the cluster that this agent had before.
+    let was_alone = servers.filter(|(server, _)| cluster_of(server) == cluster_of(last)).count() == 1;
+    if was_alone && is_server(chosen) && cluster_of(chosen).is_some() {
+        return chosen;
+    }
 
     let mut earlier = failures.filter(|(_, at)| *at + TOGETHER < lost_at);
     if earlier.any(|(member, _)| member.name == chosen.name) { last } else { chosen }

@@ -11,6 +11,8 @@ pub mod remote;
 #[cfg(test)]
 pub(super) mod tests;
 
+use std::net::SocketAddr;
+
 use super::PROTOCOL_MAX;
 use super::member::{Member, MemberStatus, TAGS_MAX, Tags, encode_tags};
 use crate::delegate::Node;
@@ -84,13 +86,44 @@ pub(super) fn has_moved<'m>(
         && !members.any(|member| is_server(member) && answers(&member.name))
 }
 
+/// Whether a voter takes its name from a server of another history, such as a copy that got it during a reboot.
+///
+/// The name goes to the one at an address that `retry_join` has just named, or else to the one of the own history. In
+/// another datacenter, it goes to the one whose history has more live servers.
+pub(super) fn outranks<'m>(
+    claimant: &Member,
+    holder: &Member,
+    own: Side,
+    seeds: &[SocketAddr],
+    members: impl Iterator<Item = &'m Member> + Clone,
+) -> bool {
+    let side_of = |member: &Member| Identity::read(&member.tags).side;
+    let others = members.filter(|member| is_live_server(member) && member.name != holder.name);
+    let rank = |server: &Member| {
+        let side = side_of(server);
+        (seeds.contains(&server.address), side == own, others.clone().filter(|other| side_of(other) == side).count())
+    };
+
+    let [new, old] = [claimant, holder].map(side_of);
+    if !is_server(claimant) || !is_server(holder) || !matches!(new, Side::Of(_)) || new == old {
+        return false;
+    }
+    match old {
+        // A server that was replaced has returned.
+        _ if claimant.tag("id") != holder.tag("id") => new == own,
+        Side::Out => true,
+        Side::Of(_) => rank(claimant) > rank(holder),
+        Side::Unknown => false,
+    }
+}
+
 /// Whether both have one node ID, and vote in one history.
 fn is_same_voter(one: &Member, other: &Member) -> bool {
     let side = Identity::read(&one.tags).side;
     matches!(side, Side::Of(_)) && side == Identity::read(&other.tags).side && one.tag("id") == other.tag("id")
 }
 
-pub(super) fn is_server(member: &Member) -> bool {
+fn is_server(member: &Member) -> bool {
     member.tag("role") == "consul"
 }
 

@@ -1,7 +1,9 @@
 //! A member is written `name:cluster:side`. Servers have capital names, and `!` marks a failed member.
 
-use super::merge::{check_list, check_rumour};
-use super::{CLUSTER_TAG, Identity, SIDE_TAG, Side};
+use std::time::Duration;
+
+use super::merge::{check_list, check_rumour, to_reconnect};
+use super::{CLUSTER_TAG, Identity, SIDE_TAG, Side, outranks};
 use crate::serf::consul::{AgentTags, PoolKind, ServerTags, server_tags};
 use crate::serf::member::{Member, MemberStatus, Tags};
 
@@ -109,4 +111,32 @@ fn the_tags_fit_or_are_left_out() {
     let mut tags = longest_tags(150);
     assert!(!Identity { cluster: Some(7), side: Side::Of(1) }.write(&mut tags));
     assert_eq!(tags, longest_tags(150));
+}
+
+#[test]
+fn retry_join_decides_between_a_server_and_its_copy() {
+    let original = member("A:1:5");
+    let copy = Member { address: member("z").address, ..member("A:1:6") };
+    let wins = |claimant, holder, seeds: &[_]| outranks(claimant, holder, Side::Of(6), seeds, [].iter());
+
+    assert!(wins(&original, &copy, &[original.address]) && !wins(&copy, &original, &[original.address]));
+    assert!(!wins(&original, &copy, &[]));
+}
+
+#[test]
+fn a_voter_of_the_own_history_takes_the_name_of_the_server_that_it_has_replaced() {
+    let mut replaced = member("A:1");
+    replaced.tags.insert("id".to_owned(), "old".to_owned());
+
+    assert_eq!([5, 6].map(|own| outranks(&member("A:1:6"), &replaced, Side::Of(own), &[], [].iter())), [false, true]);
+}
+
+#[test]
+fn an_agent_tries_its_former_servers_once_a_stand_in_has_failed() {
+    for (failed, tried) in [("!A:1 !S:2", "A"), ("!A:1 !R:2 !S:2", "S")] {
+        let failed = pool(failed);
+        let failures = failed.iter().zip((0..).map(Duration::from_mins));
+
+        assert_eq!(to_reconnect(Duration::from_mins(3), &failed[0], failed.iter(), failures).name, tried);
+    }
 }

@@ -5,7 +5,7 @@ use crate::io::Input;
 use crate::memberlist::message::{Alive, Packet};
 use crate::serf::identity::tests::member;
 use crate::serf::member::{MemberStatus, encode_tags};
-use crate::serf::{Config, Open};
+use crate::serf::{Config, Open, SerfState};
 
 impl Network {
     fn start_member(&mut self, text: &str) {
@@ -141,18 +141,19 @@ fn an_agent_follows_the_address_of_any_server_in_the_end() {
 }
 
 #[test]
-fn an_agent_that_gives_up_its_servers_joins_another_cluster_and_takes_no_other_agent_along() {
+fn an_agent_that_gives_up_its_cluster_joins_another_and_takes_no_other_agent_along() {
     let mut network = two_clusters();
     network.join("m", "A");
     network.run(5 * S);
 
-    network.call("m", |serf, now, out| serf.give_up_servers(now, out));
+    network.call("m", |serf, now, out| serf.give_up_members(now, out));
     network.join("m", "B");
     network.run(S);
     assert!(network.alive_at("m").contains('B') && network.alive_at("B").contains('m'));
 
-    network.run(60 * S);
-    assert!(network.alive_at("a").starts_with("Aa") && !network.alive_at("m").contains('A'));
+    network.call("m", |serf, now, out| serf.set_tags(now, member("m:2").tags, out).unwrap());
+    network.run(600 * S);
+    assert_eq!(["A", "m", "B"].map(|name| network.alive_at(name)), ["Aa", "Bbm", "Bbm"]);
 }
 
 /// The agent `a` has the server `A`. That stops after a second process with its name has run for this long.
@@ -180,4 +181,45 @@ fn an_agent_without_a_running_server_follows_one_that_has_moved() {
     assert!(!follows_claimant("A:1:6", 0, &[]), "it has another history");
     assert!(!follows_claimant("A:1:5", 20, &[]), "it is a copy");
     assert!(!follows_claimant("A:1:5", 0, &["B:1:5"]), "the agent can wait");
+}
+
+#[test]
+fn a_server_takes_its_name_back_from_a_copy() {
+    for (agent, holder, claimant, moves) in [
+        ("a:1:5", "A:1:6", "A:1:5", true),
+        ("a:1:5", "A:1:out", "A:1:5", true),
+        ("a", "A:1:6", "A:1:5", true),
+        ("a:1:6", "A:1:6", "A:1:5", false),
+        ("a:1:5", "A:1:5", "A:1:6", false),
+        ("a:1:5", "A:1:5", "A:1:5", false),
+    ] {
+        let mut network = Network { now: S, ..Network::default() };
+        for text in [agent, holder, "B:1:5"] {
+            network.start_member(text);
+            network.join(&text[..1], "a");
+        }
+        network.run(5 * S);
+
+        network.start_at(address("z"), "z", Config::consul("A", member(claimant).tags), Box::new(Open), None);
+        network.join("z", "a");
+        network.run(5 * S);
+
+        let known = network.members["a"].serf.member("A").unwrap();
+        assert_eq!((known.address == address("z"), known.status), (moves, MemberStatus::Alive), "{agent} {holder}");
+    }
+}
+
+#[test]
+fn a_clone_that_leaves_does_not_take_its_original_along() {
+    let mut network = two_clusters();
+    network.start_at(address("z"), "z", Config::consul("a", member("a:1").tags), Box::new(Open), None);
+    network.join("z", "A");
+    network.run(5 * S);
+
+    network.call("z", |serf, now, out| serf.leave(now, out).unwrap());
+    for _ in 0..1000 {
+        network.run(S / 100);
+        assert_eq!(network.alive_at("A"), "Aa");
+    }
+    assert_eq!(network.members["z"].serf.standing(), SerfState::Left);
 }
