@@ -2,7 +2,7 @@
 //!
 //! 1. The agent is pinned to one history, while a live server has it, with or without a leader.
 //! 2. Otherwise it takes the history with the most live servers, and prefers its own cluster.
-//! 3. Beside another history, it pings its own. It leaves if all servers refuse the connection, or if the operator has
+//! 3. Beside another history, it pings its own. It leaves if no server accepts a connection, or if the operator has
 //!    ordered a join and none has a leader. If one has a leader, the agent comes back to it after a short outage.
 //! 4. An agent that has had several servers waits for them, before it uses an empty one that leads alone.
 //!
@@ -70,7 +70,7 @@ pub(super) struct Selector {
     saved: Option<(u64, Duration)>,
     /// The history that has served beside another, and until when it is preferred.
     home: Option<(u64, Duration)>,
-    /// The servers in use whose last ping was refused.
+    /// The servers in use that accept no connection.
     stopped: BTreeSet<SocketAddr>,
     /// When the operator has ordered a join. A pong with a leader ends that.
     ordered_at: Option<Duration>,
@@ -103,7 +103,7 @@ impl Selector {
         }
 
         match reply {
-            Reply::PingRefused => drop(self.stopped.insert(server)),
+            Reply::PingRefused | Reply::Port { is_open: false } => drop(self.stopped.insert(server)),
             Reply::Pong { leader } => {
                 self.stopped.remove(&server);
                 if leader.is_some() {

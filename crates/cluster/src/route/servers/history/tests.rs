@@ -122,7 +122,7 @@ fn an_agent_leaves_stopped_servers_before_gossip_gives_them_up() {
 
     assert_eq!(agent.hears("A", Reply::PingRefused), "AB");
     assert_eq!(agent.hears("B", Reply::PingTimedOut), "AB");
-    assert_eq!(agent.hears("B", Reply::PingRefused), "C");
+    assert_eq!(agent.hears("B", Reply::Port { is_open: false }), "C");
     assert_eq!(agent.after(OUTAGE_MAX), "C");
 }
 
