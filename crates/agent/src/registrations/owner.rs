@@ -271,6 +271,13 @@ fn log_status(own: &HealthCheck, has_missed_ttl: bool) {
 fn log(notice: Notice) {
     match notice {
         Notice::Status { check, has_missed_ttl } => log_status(&check, has_missed_ttl),
+        Notice::Maintenance { service_id, is_on } => {
+            let verb = if is_on { "entered" } else { "left" };
+            match service_id.as_str() {
+                "" => tracing::info!(target: "agent", "Node {verb} maintenance mode"),
+                service => tracing::info!(target: "agent", service, "Service {verb} maintenance mode"),
+            }
+        }
         Notice::Reaped { service_id } => {
             tracing::info!(service = %service_id, "deregistering a service that was critical for too long");
         }

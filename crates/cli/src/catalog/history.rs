@@ -95,9 +95,14 @@ fn what(entry: &Entry) -> String {
     if entry.first_time.is_some() {
         line += &format!("; it began at {}", seconds(entry.first_time));
     }
-    if let Some(check) = entry.check.as_ref().filter(|check| !check.output.is_empty()) {
+
+    let output = entry.check.as_ref().map_or("", |check| &check.output);
+    if !entry.first_output.is_empty() && entry.first_output != output {
+        line += &format!(" with {}", go::quote(&entry.first_output));
+    }
+    if !output.is_empty() {
         let label = if matches!(entry.event, Event::Flapping | Event::Removed) { "; last failure" } else { "" };
-        line += &format!("{label}: {}", go::quote(&check.output));
+        line += &format!("{label}: {}", go::quote(output));
     }
     line
 }

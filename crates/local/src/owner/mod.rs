@@ -19,7 +19,7 @@ use std::time::Duration;
 use acl::Authorizer;
 use state::Error;
 use state::catalog::{NodeService, Proxy};
-use state::health::HealthCheck;
+use state::health::{HealthCheck, is_maintenance};
 
 use self::answers::{Answers, Waiter};
 use self::queue::Queue;
@@ -130,6 +130,11 @@ pub enum Notice {
     Status {
         check: Arc<HealthCheck>,
         has_missed_ttl: bool,
+    },
+    /// The ID is empty for the node.
+    Maintenance {
+        service_id: String,
+        is_on: bool,
     },
     Reaped {
         service_id: String,
@@ -347,7 +352,14 @@ impl Owner {
 
     fn log_statuses(&mut self, draft: &Draft) {
         for id in draft.checks.keys() {
-            let Some((old, new)) = self.local.check(id).zip(draft.local.check(id)) else { continue };
+            let old = self.local.check(id);
+            let new = draft.local.check(id);
+            if let Some(own) = old.xor(new).filter(|_| is_maintenance(id)) {
+                let service_id = own.check.service_id.clone();
+                self.effects.push(Effect::Log(Notice::Maintenance { service_id, is_on: new.is_some() }));
+            }
+
+            let Some((old, new)) = old.zip(new) else { continue };
             let is_first_result = old.basis == Basis::Awaited && new.basis == Basis::Known;
             let has_missed_ttl = draft.missed_ttl.as_ref() == Some(id);
 

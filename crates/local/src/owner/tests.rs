@@ -625,3 +625,14 @@ fn a_mistake_is_logged_when_it_appears() {
     ];
     assert_eq!(rig.notices, texts.map(|text| Notice::Mistake { service_id: "web".into(), text: text.into() }));
 }
+
+#[test]
+fn maintenance_is_logged_when_it_begins_and_ends() {
+    let mut rig = Rig::new();
+    for _ in 0..2 {
+        rig.ask(Change::EnterMaintenance { service_id: None, reason: String::new(), token: String::new() });
+    }
+    rig.ask(Change::LeaveMaintenance { service_id: None });
+
+    assert_eq!(rig.notices, [true, false].map(|is_on| Notice::Maintenance { service_id: String::new(), is_on }));
+}

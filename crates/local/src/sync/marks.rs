@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use state::health::PASSING;
 use state::{Folded, Index};
 
 use super::call::{Item, Outcome};
@@ -251,7 +252,9 @@ impl Marks {
                 return false;
             }
             let is_same_status = old.check.status == new.check.status && old.basis != Basis::Awaited;
-            if is_same_status && !after.settings.check_update_interval.is_zero() {
+            let is_first_reason =
+                new.check.status != PASSING && old.check.output.is_empty() && !new.check.output.is_empty();
+            if is_same_status && !is_first_reason && !after.settings.check_update_interval.is_zero() {
                 // A new name or new tags are written with the service.
                 return old.check.output != new.check.output;
             }

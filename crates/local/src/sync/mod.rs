@@ -4,25 +4,29 @@
 //! intervals. `order.rs` has the order of the writes, `compare.rs` the comparison, and this file the timing.
 //!
 //! Invariants:
-//! - When nothing differs, nothing is written.
+//! - When nothing differs, nothing is written, except for one report of an outage in which something has changed.
 //! - Nothing is written before the first comparison, or during one.
-//! - A change of only a check's output waits for `check_update_interval`; a change of status does not.
+//! - A change of only a check's output waits for `check_update_interval`. A change of status does not, nor does the
+//!   first output of a failure.
 //! - A record that is refused does not stop the others.
 
 mod call;
 mod compare;
 mod marks;
 mod order;
+mod silence;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use state::Folded;
 use state::health::PASSING;
+use state::timeline::Author;
+use state::{Command, Folded};
 
 pub use self::call::{Action, Call, Item, Outcome, Token};
 pub use self::compare::Listing;
 use self::marks::{Marks, Sent, Verdict};
+use self::silence::Silence;
 use crate::change::{Draft, Touch};
 use crate::owner::Effect;
 use crate::{Local, Now, Settings};
@@ -52,6 +56,7 @@ pub(crate) struct Sync {
     /// When the changed outputs of checks are due.
     deferred: BTreeMap<Folded, Duration>,
     next_deferred: Option<Duration>,
+    silence: Silence,
     phase: Phase,
     comparison: Comparison,
     /// The number of failures in a row to reach a server. Calls that were under way together count once.
@@ -113,6 +118,7 @@ impl Sync {
             items.push(Item::check(id));
         }
         if self.marks.version() != version {
+            self.silence.note_change(before, draft);
             // The servers may be back, and the answer should not miss that.
             (self.retry_at, self.is_stirred) = (None, true);
         }
@@ -248,7 +254,8 @@ impl Sync {
             return;
         }
         while self.has_room() {
-            let Some((sent, mut call)) = self.marks.next_call(local, self.calls.is_empty()) else { return };
+            let next = self.marks.next_call(local, self.calls.is_empty());
+            let Some((sent, mut call)) = next.or_else(|| self.report_gap(local, now)) else { return };
             for id in sent.checks() {
                 self.deferred.remove(id);
             }
@@ -258,6 +265,18 @@ impl Sync {
             self.calls.insert(call.number, (sent, self.epoch));
             effects.push(Effect::Write(Box::new(call)));
         }
+    }
+
+    /// The report rides on a write of the node. It comes last, so that new services have their timelines.
+    fn report_gap(&mut self, local: &Local, now: Now) -> Option<(Sent, Call)> {
+        let gap = self.calls.is_empty().then(|| self.silence.take_gap(now))??;
+        self.marks.note_node();
+
+        let (sent, mut call) = self.marks.next_call(local, true)?;
+        if let Command::Register(request) = &mut call.command {
+            request.author = Some(Box::new(Author { gap: Some(gap), ..Author::default() }));
+        }
+        Some((sent, call))
     }
 
     /// After a failure, one call at a time finds out whether the servers are back.
@@ -302,6 +321,7 @@ impl Sync {
     fn note_outcome(&mut self, outcome: Outcome, epoch: u64, now: Now) {
         self.is_stirred = true;
         if !outcome.is_transient() {
+            self.silence.note_answer(now);
             (self.failures, self.retry_at, self.is_cut_off) = (0, None, false);
         } else if epoch == self.epoch {
             self.epoch += 1;
@@ -326,6 +346,10 @@ impl Sync {
     /// Marks what differs from the listing. `None` if the agent's token may not read the catalog.
     pub(crate) fn compared(&mut self, listing: Option<&Listing>, local: &Local, now: Now) {
         let is_latest = self.comparison.running.take() == Some(true);
+        if !self.comparison.has_ended_once && listing.is_none_or(|listing| listing.services.is_empty()) {
+            // A new host has only waited for its cluster.
+            self.silence = Silence::default();
+        }
         (self.comparison.failures, self.comparison.has_ended_once) = (0, true);
         self.comparison.unanswered_since = None;
         self.note_outcome(Outcome::Done, self.epoch, now);

@@ -49,6 +49,8 @@ pub const NODE_MAINTENANCE: &str = "_node_maintenance";
 pub const SERVICE_MAINTENANCE: &str = "_service_maintenance:";
 /// The id prefix of the check that `services run` keeps passing while its program runs.
 pub const PROGRAM_RUNS: &str = "_run:";
+/// How the output of that check begins after a crash.
+pub const PROGRAM_FAILED: &str = "The program has failed";
 
 /// Whether a check stands for maintenance mode.
 #[must_use]

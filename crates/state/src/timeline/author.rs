@@ -12,7 +12,7 @@ use crate::{Command, Level, State, txn};
 /// Node names and accessors are shorter than this.
 const NAME_BYTES_MAX: usize = 256;
 
-/// An agent may send one with a removal. Older servers and Consul ignore it. The leader sets the time.
+/// An agent may send one with a removal, or after an outage. Older servers and Consul ignore it. The leader sets the time.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Author {
@@ -26,6 +26,27 @@ pub struct Author {
     /// An agent writes with its own token, so it names the token of its client here.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub accessor: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gap: Option<Gap>,
+}
+
+/// An agent has reached no leader for this long, while these services have changed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Gap {
+    pub seconds: u32,
+    pub services: Vec<String>,
+}
+
+impl Gap {
+    pub const SERVICES_MAX: usize = 1000;
+
+    /// An agent speaks only for the services that its node has had.
+    fn limited_to(mut self, node: &str, state: &State) -> Gap {
+        self.services.truncate(Gap::SERVICES_MAX);
+        self.services.retain(|service| state.timelines.has_entries_on(service, node));
+        self
+    }
 }
 
 impl Author {
@@ -57,6 +78,10 @@ impl Command {
     pub fn set_author(&mut self, state: &State, now: impl FnOnce() -> GoTime, accessor: Option<&str>) {
         let is_needed = state.keeps_timelines() && self.may_change_instances(state);
         let names_token = !matches!(self, Command::Register(request) if request.service.is_none());
+        let own_node = match self {
+            Command::Register(request) if request.author.is_some() => Some(request.node.clone()),
+            _ => None,
+        };
         let Some(place) = self.author_mut() else { return };
         let sent = place.take();
         if !is_needed {
@@ -71,6 +96,7 @@ impl Command {
             cause: sent.cause,
             agent: shortened(&sent.agent, NAME_BYTES_MAX),
             accessor: if is_request && names_token { shortened(accessor, NAME_BYTES_MAX) } else { String::new() },
+            gap: sent.gap.zip(own_node).map(|(gap, node)| gap.limited_to(&node, state)),
         }));
     }
 

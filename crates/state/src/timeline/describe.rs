@@ -15,7 +15,14 @@ pub(super) fn describe(entry: &Entry) -> String {
             let what = match entry.cause {
                 Cause::Node => "its node".to_owned(),
                 Cause::Maintenance => "maintenance mode".to_owned(),
-                _ => entry.check.as_ref().map(name).unwrap_or_default(),
+                Cause::Check => entry.check.as_ref().map(name).unwrap_or_default(),
+                _ => {
+                    return format!(
+                        "removed and registered again {} times; last removal: {}",
+                        entry.count / 2,
+                        removal(entry)
+                    );
+                }
             };
             let now = entry.status.map_or("gone", Status::as_str);
             format!("{what} changed {} times, and left the instance {now}", entry.count)
@@ -46,6 +53,9 @@ fn removal(entry: &Entry) -> String {
         Cause::NodeLeft if has_failed_node => "its failed node was removed".to_owned(),
         Cause::NodeLeft => "its node left the cluster".to_owned(),
         Cause::Expulsion => "its host was expelled or retired".to_owned(),
+        Cause::Deregistration if entry.check.as_ref().is_some_and(Check::tells_of_crash) => {
+            format!("its program failed, and was deregistered{}", author(entry))
+        }
         Cause::Deregistration | Cause::Check | Cause::Node | Cause::Maintenance => {
             format!("deregistered{}", author(entry))
         }

@@ -2,13 +2,16 @@
 //!
 //! Invariants:
 //! - Entries are derived in `apply` from what a command has changed. Only a command with an [`Author`] makes any.
-//! - A change of only a check's output makes no entry, and no command exists only for the timelines.
+//! - A change of only a check's output makes no entry, unless that is the first reason for a failure.
+//! - The only write for the sake of the timelines is an agent's report of a [`Gap`].
 //! - Only limits on number and size drop entries, so a wrong clock deletes nothing. A response says what was dropped.
 //!
 //! Not here: the catalogs of peers and Consul's log during a migration. They have no timelines.
 
 mod author;
+mod counts;
 mod describe;
+mod folding;
 mod query;
 mod record;
 mod table;
@@ -18,14 +21,15 @@ mod tests;
 use serde::{Deserialize, Serialize};
 use wire::time::GoTime;
 
-pub use self::author::{Author, accessor_of};
+pub use self::author::{Author, Gap, accessor_of};
+pub use self::counts::{ServiceCount, service_counts};
 pub use self::query::{Point, ServiceTimeline, Timeline, VanishedService, VanishedServices};
+pub use self::record::check_output_for_records;
 pub(crate) use self::record::record;
-pub use self::record::{ServiceCount, check_output_for_records, service_counts};
 pub(crate) use self::table::Table;
 pub use self::table::TimelineRecord;
 use crate::Index;
-use crate::health::{CRITICAL, PASSING, WARNING};
+use crate::health::{CRITICAL, PASSING, PROGRAM_FAILED, PROGRAM_RUNS, WARNING};
 
 /// The status of a check, or the worst one among the checks of an instance and its node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -66,7 +70,7 @@ pub enum Event {
     #[default]
     Status,
     Address,
-    /// Several changes of status, folded into one entry.
+    /// Several changes of one check, or several removals and registrations, folded into one entry.
     Flapping,
     Removed,
 }
@@ -109,6 +113,13 @@ pub struct Check {
     pub output: String,
 }
 
+impl Check {
+    /// Whether `services run` has reported that its program has failed.
+    fn tells_of_crash(&self) -> bool {
+        self.check_id.starts_with(PROGRAM_RUNS) && self.output.starts_with(PROGRAM_FAILED)
+    }
+}
+
 /// One change of one instance.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -129,9 +140,12 @@ pub struct Entry {
     pub address: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub previous_address: String,
-    /// For folded changes, the last failure.
+    /// For folded changes, the last of the worst failures.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub check: Option<Check>,
+    /// For folded changes, the output of the first failure.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub first_output: String,
     /// The number of changes. It is 1 unless they were folded.
     pub count: u64,
     /// The first of the folded changes.

@@ -85,10 +85,19 @@ impl Census {
 
     /// Returns the points, oldest first.
     fn undo(&mut self, entries: &[Entry]) -> Vec<Point> {
+        let mut folded: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for entry in entries.iter().filter(|entry| entry.event == Event::Flapping) {
+            folded.entry((&entry.node, &entry.service_id)).or_default().push((entry.start().0, entry.index));
+        }
+
         let mut steps = Vec::new();
         for entry in entries {
             let (index, time) = entry.start();
-            steps.push((index, time, entry, entry.previous_status.map(Phase::Steady)));
+            let mut spans = folded.get(&(&entry.node, &entry.service_id)).into_iter().flatten();
+            let is_within = spans.any(|(first, last)| *first < index && index < *last);
+            let before = if is_within { Some(Phase::Flapping) } else { entry.previous_status.map(Phase::Steady) };
+
+            steps.push((index, time, entry, before));
             if entry.event == Event::Flapping {
                 steps.push((entry.index, entry.time, entry, Some(Phase::Flapping)));
             }
@@ -143,6 +152,12 @@ impl ServiceTimeline {
                 notes.push("Nothing has changed since recording began. The service is older.".into())
             }
             _ => {}
+        }
+        if let Some((start, end)) = state.timelines.gap(&self.service_name).filter(|(_, end)| matters(end)) {
+            let [start, end] = [start, end].map(text);
+            notes.push(format!(
+                "An agent reached no leader, last from {start} to {end}. Its changes are missing or late."
+            ));
         }
         match coverage.restored {
             Some(time) if time.is_zero() => {

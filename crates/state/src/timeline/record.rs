@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use wire::time::GoTime;
+
 use super::{Author, Cause, Check, Entry, Event, Status};
-use crate::catalog::{Instance, Node, SERF_HEALTH, fold, index, join_host_port};
-use crate::health::{HealthCheck, is_maintenance};
+use crate::catalog::{Instance, Node, SERF_HEALTH, fold, join_host_port};
+use crate::health::{HealthCheck, PROGRAM_RUNS, is_maintenance};
 use crate::watch::Journal;
 use crate::{Apply, Folded, Index, State, Topic};
 
@@ -15,7 +17,7 @@ const NAME_BYTES_MAX: usize = 128;
 /// Records what the command has done to instances.
 pub(crate) fn record(state: &mut State, apply: &mut Apply) {
     let Some(author) = apply.timeline_author.take().filter(|_| state.keeps_timelines()) else { return };
-    let Some(time) = author.time.filter(|_| !apply.journal.instances.is_empty()) else { return };
+    let Some(time) = author.time else { return };
 
     let before = Before::of(&apply.journal, apply.index);
     let mut entries = Vec::new();
@@ -36,9 +38,13 @@ pub(crate) fn record(state: &mut State, apply: &mut Apply) {
         }
     }
 
-    let mut concerns_others = false;
+    let mut concerns_others = author.gap.is_some();
     for (service, entry) in entries {
         concerns_others |= state.timelines.add(&service, Entry { time, index: apply.index, ..entry });
+    }
+    if let Some(gap) = &author.gap {
+        let start = GoTime::from_unix(time.unix_seconds().saturating_sub(gap.seconds.into()), 0);
+        gap.services.iter().for_each(|service| state.timelines.note_gap(service, start, time));
     }
     if concerns_others {
         state.timelines.note_change(apply.index);
@@ -117,11 +123,6 @@ impl<'a> View<'a> {
         self.checks.iter().copied().find(|check| check.check_id.eq_ignore_ascii_case(id))
     }
 
-    /// A check that does not exist counts as passing.
-    fn status_of(&self, id: &str) -> Status {
-        self.check(id).map_or(Status::Passing, |check| Status::of(&check.status))
-    }
-
     fn worst_failure(&self) -> Option<Check> {
         let failing = self.checks.iter().filter(|check| Status::of(&check.status) != Status::Passing);
         failing.max_by_key(|check| weight(check)).map(|check| summary(check))
@@ -174,23 +175,36 @@ fn change(old: &View<'_>, new: &View<'_>) -> Option<Named> {
     Some((new.instance.service.service.clone(), entry))
 }
 
-/// Of the checks with a new status, the one that explains the most.
+/// Of the checks with a new status or the first output of a failure, the one that explains the most.
 fn changed_check(old: &View<'_>, new: &View<'_>) -> Option<Check> {
-    let differs_in = |other: &View<'_>, check: &HealthCheck| {
-        // Most checks are the same record in both views.
-        !other.checks.iter().any(|same| std::ptr::eq(*same, check))
-            && other.status_of(&check.check_id) != Status::of(&check.status)
+    let fails = |check: &HealthCheck| Status::of(&check.status) != Status::Passing;
+    // A check that has not run yet is critical, and tells nothing about an instance that is critical anyway.
+    let matters = |check: &HealthCheck| {
+        fails(check) && (!check.output.is_empty() || is_maintenance(&check.check_id) || old.status() != new.status())
+    };
+    let is_news = |check: &HealthCheck| {
+        let Some(before) = old.check(&check.check_id) else { return matters(check) };
+        let has_first_output = before.output.is_empty() && !check.output.is_empty();
+        Status::of(&before.status) != Status::of(&check.status) || fails(check) && has_first_output
     };
 
-    let changed = new.checks.iter().filter(|check| differs_in(old, check)).max_by_key(|check| weight(check));
+    // Most checks are the same record in both views.
+    let written = new.checks.iter().filter(|check| !old.checks.iter().any(|same| std::ptr::eq(*same, **check)));
+    let changed = written.filter(|check| is_news(check)).max_by_key(|check| weight(check));
     changed.map(|check| summary(check)).or_else(|| {
-        let removed = old.checks.iter().filter(|check| differs_in(new, check)).max_by_key(|check| weight(check))?;
+        let removed = old.checks.iter().filter(|check| fails(check) && new.check(&check.check_id).is_none());
+        let removed = removed.filter(|check| matters(check)).max_by_key(|check| weight(check))?;
         Some(Check { status: None, output: String::new(), ..summary(removed) })
     })
 }
 
-fn weight(check: &HealthCheck) -> (Status, bool, bool) {
-    (Status::of(&check.status), check.check_id == SERF_HEALTH, is_maintenance(&check.check_id))
+/// Of two checks, the heavier one explains more.
+fn weight(check: &HealthCheck) -> (Status, [bool; 4]) {
+    let id = &check.check_id;
+    (
+        Status::of(&check.status),
+        [id == SERF_HEALTH, is_maintenance(id), !check.output.is_empty(), id.starts_with(PROGRAM_RUNS)],
+    )
 }
 
 fn cause_of(check_id: &str) -> Cause {
@@ -240,43 +254,15 @@ pub fn check_output_for_records(output: &str) -> String {
         let url = after[..end].trim_end_matches(':');
         let (place, query) = url.split_once('?').map_or((url, ""), |(place, _)| (place, "?<hidden>"));
         let authority = place.split('/').next().unwrap_or_default();
-        let (user, place) = authority.rfind('@').map_or(("", place), |at| ("<hidden>", &place[at..]));
+        // A password may have a slash. It is then no port.
+        let has_password = authority.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_err());
+        let (user, place) = if has_password { place } else { authority }
+            .rfind('@')
+            .map_or(("", place), |at| ("<hidden>", &place[at..]));
 
         shown.extend([before, "://", user, place, query]);
         rest = &after[url.len()..];
     }
     shown.push_str(&rest[..rest.floor_char_boundary(OUTPUT_BYTES_MAX + 4)]);
     shortened(&shown, OUTPUT_BYTES_MAX)
-}
-
-/// The instances of one service, by [`Status`].
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ServiceCount {
-    /// In lower case.
-    pub service: Folded,
-    pub by_status: [(Status, usize); 3],
-}
-
-impl State {
-    /// It rises whenever [`service_counts`] may have changed.
-    #[must_use]
-    pub fn health_index(&self) -> Index {
-        self.indexes.max(&[index::SERVICES, index::CHECKS]).max(self.restored)
-    }
-}
-
-/// Counts the instances of all services, in the order of their names.
-#[must_use]
-pub fn service_counts(state: &State) -> Vec<ServiceCount> {
-    let mut counts: Vec<ServiceCount> = Vec::new();
-    for (name, instance) in state.catalog.instances_by_name() {
-        if counts.last().is_none_or(|last| last.service != *name) {
-            let by_status = [Status::Passing, Status::Warning, Status::Critical].map(|status| (status, 0));
-            counts.push(ServiceCount { service: name.clone(), by_status });
-        }
-        if let Some(last) = counts.last_mut() {
-            last.by_status[View::current(state, instance).status() as usize].1 += 1;
-        }
-    }
-    counts
 }

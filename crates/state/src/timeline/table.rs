@@ -1,4 +1,4 @@
-//! The stored entries, their limits, and the folding of flapping instances.
+//! The stored entries and their limits.
 //!
 //! Invariants: sizes are counted from the lengths of texts, so that all servers drop the same entries.
 
@@ -7,10 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use wire::duration::GoDuration;
 use wire::time::GoTime;
 
-use super::{Entry, Event, Status};
+use super::{Entry, folding};
 use crate::byte_map::ByteMap;
 use crate::catalog::{key_of, under};
 use crate::{Folded, Index};
@@ -22,10 +21,6 @@ pub(super) const BYTES_MAX: usize = 16 << 20;
 const ENTRY_BYTES: usize = 512;
 /// This part of a limit is freed at once, so that the table needs no index by age.
 const FREED_PART: usize = 10;
-
-/// An instance flaps from its third failure on, if no two changes are further apart than the gap.
-const FLAP_CHANGES: usize = 5;
-const FLAP_GAP: GoDuration = GoDuration::from_secs(600);
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Table {
@@ -57,6 +52,8 @@ pub(super) struct Head {
     pub name: String,
     /// The latest time among its dropped entries.
     pub dropped_until: Option<GoTime>,
+    /// The start and the end of the last outage in which it has changed.
+    pub gap: Option<(GoTime, GoTime)>,
     #[serde(skip)]
     entries: usize,
 }
@@ -93,6 +90,29 @@ impl Table {
     /// The latest time at which this service may have had an entry that was dropped.
     pub(super) fn dropped_until(&self, service: &str) -> Option<GoTime> {
         self.services.get(&key_of(&[service])).map_or(self.coverage.dropped_until, |head| head.dropped_until)
+    }
+
+    /// The last entry of each instance, with its service.
+    pub(crate) fn last_entries(&self) -> impl Iterator<Item = (&str, &Entry)> {
+        self.tracks.values().filter_map(|track| Some((&*track.service, &**track.entries.last()?)))
+    }
+
+    pub(super) fn has_entries_on(&self, service: &str, node: &str) -> bool {
+        under(&self.tracks, &[service, node]).next().is_some()
+    }
+
+    pub(super) fn gap(&self, service: &str) -> Option<(GoTime, GoTime)> {
+        self.services.get(&key_of(&[service]))?.gap
+    }
+
+    pub(super) fn note_gap(&mut self, service: &str, start: GoTime, end: GoTime) {
+        let key = key_of(&[service]);
+        if let Some(head) = self.services.get(&key) {
+            // Several agents report the same outage.
+            let start = head.gap.filter(|known| start <= known.1).map_or(start, |known| known.0.min(start));
+            let noted = Head { gap: Some((start, end)), ..Head::clone(head) };
+            self.services.insert(&key, Arc::new(noted));
+        }
     }
 
     /// Returns whether this has changed the timelines of other services too.
@@ -143,7 +163,7 @@ impl Table {
 
         let key = key_of(&[&service]);
         let known = self.services.get(&key).map(|head| Head::clone(head));
-        let new = || Head { name: service.to_string(), dropped_until: self.coverage.dropped_until, entries: 0 };
+        let new = || Head { name: service.to_string(), dropped_until: self.coverage.dropped_until, ..Head::default() };
         let mut head = known.unwrap_or_else(new);
         head.entries = head.entries + added - removed;
         head.dropped_until = head.dropped_until.max(dropped);
@@ -233,63 +253,21 @@ impl Track {
             entry.check.as_ref().map_or(0, |check| check.check_id.len() + check.name.len() + check.output.len());
         let names = self.service.len() + entry.node.len() + entry.service_id.len();
         let author = entry.agent.len() + entry.accessor_id.len() + entry.token_name.len();
-        ENTRY_BYTES + names + entry.address.len() + entry.previous_address.len() + check + author
+        ENTRY_BYTES
+            + names
+            + entry.address.len()
+            + entry.previous_address.len()
+            + entry.first_output.len()
+            + check
+            + author
     }
 
     /// Returns the time of the entry that had to be dropped.
     fn push(&mut self, entry: Entry) -> Option<GoTime> {
         self.entries.push(Arc::new(entry));
-        if let Some(first) = self.start_of_flapping() {
-            self.fold(first, self.entries.len());
-        }
-        if self.entries.len() <= PER_INSTANCE_MAX {
-            return None;
-        }
+        folding::fold_latest(&mut self.entries);
 
-        // An instance that flaps slowly must not push out its other entries either.
-        if let Some(first) = self.entries.windows(2).position(|pair| can_fold(&pair[0], &pair[1])) {
-            self.fold(first, first + 2);
-            return None;
-        }
-        Some(self.entries.remove(0).time)
+        let has_room = self.entries.len() <= PER_INSTANCE_MAX || folding::fold_oldest(&mut self.entries);
+        (!has_room).then(|| self.entries.remove(0).time)
     }
-
-    /// The position from which on the latest entries are to be folded.
-    fn start_of_flapping(&self) -> Option<usize> {
-        let is_close =
-            |pair: &&[Arc<Entry>]| can_fold(&pair[0], &pair[1]) && pair[1].start().1.since(&pair[0].time) <= FLAP_GAP;
-        let run = self.entries.len() - 1 - self.entries.windows(2).rev().take_while(is_close).count();
-
-        // The first success after a registration is not part of it.
-        let first = run + self.entries[run..].iter().position(|entry| is_failure(entry))?;
-        let changes = self.entries.len() - first;
-        (changes >= FLAP_CHANGES || changes > 1 && self.entries[first].event == Event::Flapping).then_some(first)
-    }
-
-    fn fold(&mut self, first: usize, end: usize) {
-        let parts = &self.entries[first..end];
-        let last = &parts[parts.len() - 1];
-        let (first_index, first_time) = parts[0].start();
-
-        let folded = Entry {
-            event: Event::Flapping,
-            previous_status: parts[0].previous_status,
-            check: parts.iter().rfind(|part| is_failure(part)).unwrap_or(last).check.clone(),
-            count: parts.iter().fold(0, |sum, part| part.count.saturating_add(sum)),
-            first_time: Some(first_time),
-            first_index: Some(first_index),
-            ..Entry::clone(last)
-        };
-        self.entries.splice(first..end, [Arc::new(folded)]);
-    }
-}
-
-/// A failed node or maintenance stays visible among the failures of a check.
-fn can_fold(one: &Entry, other: &Entry) -> bool {
-    let is_status = |entry: &Entry| matches!(entry.event, Event::Status | Event::Flapping);
-    is_status(one) && is_status(other) && one.cause == other.cause
-}
-
-fn is_failure(entry: &Entry) -> bool {
-    entry.check.as_ref().and_then(|check| check.status) > Some(Status::Passing)
 }

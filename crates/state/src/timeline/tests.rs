@@ -5,8 +5,11 @@ use serde_json::{Value, json};
 use wire::time::GoTime;
 
 use super::table::{BYTES_MAX, PER_INSTANCE_MAX, PER_SERVICE_MAX};
-use super::{Author, Cause, Event, ServiceTimeline, Timeline, VanishedServices, check_output_for_records};
+use super::{
+    Author, Cause, Event, Gap, ServiceTimeline, Timeline, VanishedServices, check_output_for_records, service_counts,
+};
 use crate::catalog::DeregisterRequest;
+use crate::health::{PROGRAM_FAILED, PROGRAM_RUNS};
 use crate::snapshot::{Record, Restore};
 use crate::{Command, Index, Level, Limits, ReadSet, State, execute};
 
@@ -149,9 +152,102 @@ fn flapping_is_folded_and_pushes_out_nothing() {
     let events = Vec::from_iter(entries.iter().map(|entry| (entry.event, entry.count)));
     assert_eq!(events, [(Event::Registered, 1), (Event::Flapping, 4004), (Event::Status, 1)]);
     assert_eq!(entries[1].check.as_ref().unwrap().output, "failure 1999");
+    assert_eq!(entries[1].first_output, "failure 0");
     assert_eq!(entries[1].first_time, Some(GoTime::from_unix(2, 0)));
     assert_eq!(Vec::from_iter(points.iter().map(|point| point.flapping)), [0, 0, 1, 0, 0]);
     assert!(!partial);
+}
+
+#[test]
+fn one_outage_of_several_checks_is_not_flapping() {
+    let mut world = with_web();
+    for status in ["critical", "passing"] {
+        for id in ["a", "b", "c"] {
+            world.check(id, "web-1", status, status);
+        }
+    }
+
+    assert_eq!(world.told("web").len(), 7);
+}
+
+#[test]
+fn a_flapping_check_hides_no_other() {
+    let mut world = with_web();
+    world.flap(3, 0);
+    world.check("disk", "web-1", "warning", "90% full");
+    world.flap(3, 0);
+
+    let folded = "check \"http\" changed 12 times, and left the instance warning";
+    assert_eq!(world.told("web")[1..], ["check \"disk\" became warning", folded]);
+    assert_eq!(Vec::from_iter(world.timeline("web").points.iter().map(|point| point.flapping)), [0, 0, 1, 1, 0]);
+}
+
+#[test]
+fn a_crash_loop_is_folded_up_to_its_last_removal() {
+    let mut world = World::default();
+    for start in 0..100 {
+        world.register("n", "web", "web-1");
+        world.check(&format!("{PROGRAM_RUNS}{start}"), "web-1", "critical", PROGRAM_FAILED);
+        world.remove(json!({"Node": "n", "ServiceID": "web-1"}), Cause::Deregistration);
+    }
+
+    let told = world.told("web");
+    assert_eq!(told[2], format!("removed and registered again 99 times; last removal: {}", told[4]));
+    assert_eq!(service_counts(&world.state, GoTime::ZERO).len(), 1, "its alert needs the series");
+    assert!(told.len() == 5 && !world.timeline("web").partial, "{told:?}");
+}
+
+#[test]
+fn a_check_counts_from_its_first_result() {
+    let mut world = with_web();
+    world.check("runs", "web-1", "critical", "");
+    world.check("http", "web-1", "critical", "");
+    world.remove(json!({"Node": "n", "CheckID": "http"}), Cause::Deregistration);
+    world.check("http", "web-1", "critical", "");
+    world.check("http", "web-1", "critical", "refused");
+
+    let checks = world.timeline("web").entries.into_iter().filter_map(|entry| entry.check);
+    assert_eq!(Vec::from_iter(checks.map(|check| check.output)), ["", "refused"]);
+}
+
+#[test]
+fn an_outage_and_a_deployment_are_not_folded() {
+    let mut world = with_web();
+    world.flap(3, 0);
+    world.flap(1, 80);
+    assert_eq!(world.told("web")[1], "check \"http\" changed 7 times, and left the instance critical");
+
+    for _ in 0..4 {
+        world.register("n", "api", "api");
+        world.now += 80;
+        world.remove(json!({"Node": "n", "ServiceID": "api"}), Cause::Deregistration);
+    }
+    assert_eq!(world.told("api").len(), 8);
+}
+
+#[test]
+fn an_agent_reports_a_gap_only_for_its_own_services() {
+    let mut world = with_web();
+    world.register("m", "db", "db-1");
+
+    let gap = Some(Gap { seconds: 2, services: vec!["web".into(), "db".into()] });
+    let mut report = Command::Register(decode(json!({"Node": "n", "Address": "10.0.0.1"})));
+    *report.author_mut().unwrap() = Some(Box::new(Author { gap, ..Author::default() }));
+    world.run(report);
+
+    assert!(world.timeline("web").notes[0].contains("from 1970-01-01T00:00:01Z to 1970-01-01T00:00:03Z"));
+    assert!(!world.timeline("db").partial);
+}
+
+#[test]
+fn a_service_that_has_died_is_still_counted_for_a_while() {
+    for (cause, since, counted) in [(Cause::Timeout, 0, 1), (Cause::Timeout, 9, 0), (Cause::Deregistration, 0, 0)] {
+        let mut world = with_web();
+        world.check("http", "web-1", "critical", "refused");
+        world.remove(json!({"Node": "n", "ServiceID": "web-1"}), cause);
+
+        assert_eq!(service_counts(&world.state, GoTime::from_unix(since, 0)).len(), counted, "{cause:?}");
+    }
 }
 
 #[test]
@@ -170,6 +266,7 @@ fn the_limits_of_an_instance_and_a_service_say_what_they_drop() {
     for _ in 0..PER_INSTANCE_MAX {
         world.register("n", "job", "job");
         world.remove(json!({"Node": "n", "ServiceID": "job"}), Cause::Timeout);
+        world.now += 3600;
     }
     for number in 0..=PER_SERVICE_MAX {
         world.register("n", "many", &number.to_string());
@@ -293,5 +390,6 @@ fn outputs_are_short_and_have_no_credentials() {
         check_output_for_records("HTTP GET http://me:p@ss@db:80/up?key=k: 503. Get \"https://db/a@b\": refused\n"),
         "HTTP GET http://<hidden>@db:80/up?<hidden>: 503. Get \"https://db/a@b\": refused"
     );
+    assert_eq!(check_output_for_records("postgres://me:a/b@db/x"), "postgres://<hidden>@db/x");
     assert_eq!(check_output_for_records(&"é".repeat(300)), "é".repeat(256) + "…");
 }

@@ -11,7 +11,7 @@ import { serviceHeader, toServices } from "./service_tabs.js";
 
 /**
  * @typedef {{ Time: string, FirstTime?: string, Index: number, Node: string, ServiceID: string, Event: string, Description: string,
- *   Status: string | null, PreviousStatus: string | null, Check?: { CheckID: string, Status: string | null, Output: string } }} Entry
+ *   FirstOutput?: string, Status: string | null, PreviousStatus: string | null, Check?: { CheckID: string, Status: string | null, Output: string } }} Entry
  * @typedef {{ Entries: Entry[], Points: import("../lib/chart.js").Point[], Notes: string[] }} Timeline
  */
 
@@ -23,7 +23,7 @@ const RANGES = [["1h", "Hour"], ["24h", "Day"], ["168h", "Week"], ["", "All"]];
 const ABSENT = "not registered";
 
 /** @param {string} time */
-const exactly = (time) => new Date(time).toLocaleString();
+const exactly = (time) => new Date(time).toLocaleString(undefined, { timeZoneName: "short" });
 
 /** @param {Entry} entry */
 function status({ Event, Status, PreviousStatus }) {
@@ -32,9 +32,10 @@ function status({ Event, Status, PreviousStatus }) {
 }
 
 /** @param {Entry} entry */
-function why({ Event, Description, FirstTime, Check }) {
+function why({ Event, Description, FirstTime, FirstOutput, Check }) {
   const label = Event === "flapping" || Event === "removed" ? "Last failure: " : "";
   return html`${Description}${FirstTime ? `. It began at ${exactly(FirstTime)}` : null}
+  ${FirstOutput && FirstOutput !== Check?.Output ? html`<span class="output">First failure: ${FirstOutput}</span>` : null}
   ${Check?.Output ? html`<span class="output">${label}${Check.Output}</span>` : null}`;
 }
 

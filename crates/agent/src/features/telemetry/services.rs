@@ -1,21 +1,25 @@
 //! The leader's gauges of the instances of each service.
 //!
-//! Invariants: a series ends with its service, and with this server's leadership. An old value would hold an alert up or down.
+//! Invariants: a series ends when its service is deregistered, and with this server's leadership. An old value would hold an alert up or down.
 
 use std::collections::BTreeSet;
 
 use metrics::gauge;
 use state::timeline::{ServiceCount, Status, service_counts};
 use state::{Index, State};
+use wire::time::GoTime;
 
 /// Each has three series. They must fit into the recorder's share for names from requests.
 const SERVICES_MAX: usize = 1000;
 const NAME_BYTES_MAX: usize = 256;
+/// A service that has died keeps its series for this many full hours, so that its alert goes on.
+const DEAD_HOURS: i64 = 24;
+const HOUR_SECONDS: i64 = 3600;
 
 #[derive(Debug, Default)]
 pub struct ServiceGauges {
-    /// The index of the catalog at the last count.
-    counted_at: Option<Index>,
+    /// The index of the catalog and the hour of the last count.
+    counted_at: Option<(Index, i64)>,
     exported: Vec<ServiceCount>,
     left_out: usize,
 }
@@ -23,9 +27,11 @@ pub struct ServiceGauges {
 impl ServiceGauges {
     /// `state` is `None` unless this server leads. It counts all instances if the catalog has changed.
     pub(super) fn record(&mut self, state: Option<&State>) {
-        let index = state.map(State::health_index);
-        if std::mem::replace(&mut self.counted_at, index) != index {
-            let all = state.map(service_counts).unwrap_or_default();
+        let hour = server::wall_clock().unix_seconds() / HOUR_SECONDS;
+        let now = state.map(|state| (state.health_index(), hour));
+        if std::mem::replace(&mut self.counted_at, now) != now {
+            let since = GoTime::from_unix((hour - DEAD_HOURS) * HOUR_SECONDS, 0);
+            let all = state.map(|state| service_counts(state, since)).unwrap_or_default();
             let services = all.len();
             let former = std::mem::replace(&mut self.exported, most_urgent(all));
             self.left_out = services - self.exported.len();

@@ -75,9 +75,9 @@ async fn serve(program: &Program, services: Vec<Service>, client: &Client, io: &
         _ = &mut signal => Err("Stopped before the program has started".to_owned()),
     };
 
+    let phase = watch::Sender::new(Phase::Serving);
     let ended = match registered.and_then(|()| program.start(&io.borrow().environment)) {
         Ok(running) => {
-            let phase = watch::Sender::new(Phase::Serving);
             let keeping = join_all(services.iter_mut().map(|service| service.keep(phase.subscribe())));
             let advising = dns_ttl::warn(client, &names, program.drain, complain);
 
@@ -91,6 +91,8 @@ async fn serve(program: &Program, services: Vec<Service>, client: &Client, io: &
         Err(error) => Err(error),
     };
 
-    join_all(services.iter_mut().map(Presence::end)).await;
-    Ok(programs::exit_code(ended?))
+    let code = ended.map(programs::exit_code);
+    let failure = code.clone().ok().filter(|code| *code != 0 && *phase.borrow() != Phase::Draining);
+    join_all(services.iter_mut().map(|service| service.end(failure))).await;
+    Ok(code?)
 }

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use state::health::{CRITICAL, PASSING};
+use state::health::{CRITICAL, PASSING, PROGRAM_FAILED};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -30,7 +30,8 @@ pub(super) enum Phase {
     /// The program waits for the terminal.
     Suspended,
     Draining,
-    Ended,
+    /// With the exit code, if the program has failed by itself.
+    Ended(Option<i32>),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -111,10 +112,10 @@ impl<'a> Presence<'a> {
     }
 
     /// Takes the service out of discovery, if it is still this run's.
-    pub(super) async fn end(&mut self) {
+    pub(super) async fn end(&mut self, code: Option<i32>) {
         let was_registered = !matches!(self.standing, Standing::New | Standing::Waiting | Standing::Registering);
 
-        if let Err(failure) = self.withdraw().await
+        if let Err(failure) = self.withdraw(code).await
             && was_registered
         {
             let id = go::quote(self.service.id());
@@ -204,7 +205,13 @@ impl<'a> Presence<'a> {
         self.circumstances.node_address = self.node_address(before.as_ref()).await?;
 
         self.standing = Standing::Registering;
-        self.replace().await?;
+        // Some tokens learn the node's address only from a registered service. Until then, its check has no target.
+        let lacks_target = self.service.checks_node_address() && self.circumstances.node_address.is_none();
+        if before.is_none() && lacks_target {
+            calls::replace(&self.client, &self.service.bare_body(&self.circumstances)).await?;
+        } else {
+            self.replace().await?;
+        }
         if let Some(before) = &before {
             self.report_lost_checks(before);
         }
@@ -217,8 +224,10 @@ impl<'a> Presence<'a> {
 
         // Checks with the same ID have kept their status, although the program is not ready. Removing them first would
         // lose them if the agent refused the new definition.
-        if before.is_some() || lacks_address && self.service.checks_node_address() {
+        if before.is_some() {
             calls::replace(&self.client, &self.service.bare_body(&self.circumstances)).await?;
+        }
+        if before.is_some() || lacks_target {
             self.replace().await?;
         }
 
@@ -316,8 +325,8 @@ impl<'a> Presence<'a> {
         Ok(())
     }
 
-    async fn withdraw(&mut self) -> Result<(), Failure> {
-        if !self.beat(Phase::Ended).await? {
+    async fn withdraw(&mut self, code: Option<i32>) -> Result<(), Failure> {
+        if !self.beat(Phase::Ended(code)).await? {
             return Ok(());
         }
         let Some(listing) = self.own_listing(&self.client).await? else { return Ok(()) };
@@ -342,7 +351,8 @@ impl<'a> Presence<'a> {
             Phase::Serving => (PASSING, ""),
             Phase::Suspended => (CRITICAL, "The program waits for a terminal"),
             Phase::Draining => (CRITICAL, "The program is being stopped"),
-            Phase::Ended => (CRITICAL, "The program has ended"),
+            Phase::Ended(None) => (CRITICAL, "The program has ended"),
+            Phase::Ended(Some(code)) => (CRITICAL, &*format!("{PROGRAM_FAILED} with exit code {code}")),
         };
 
         self.adopt_token().await;

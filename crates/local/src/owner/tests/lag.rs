@@ -1,7 +1,8 @@
 //! What an agent knows while the catalog lacks its changes.
 
 use serde_json::json;
-use state::{Command, Index};
+use state::timeline::ServiceTimeline;
+use state::{Command, Index, Query as _, ReadSet};
 
 use super::{Input, Outcome, Rig, Status, beat, register, with_ttl};
 
@@ -33,7 +34,7 @@ fn a_report_withdraws_only_the_writes_that_are_outdated() {
     rig.take_writes();
 
     rig.server_fault = Some(None);
-    rig.ask(beat("db-ttl", Status::Warning, ""));
+    rig.ask(beat("db-ttl", Status::Warning, "slow"));
     rig.ask(beat("db-ttl", Status::Warning, "only the output is new"));
     rig.ask(with_ttl("db"));
 
@@ -91,5 +92,39 @@ fn an_alias_that_may_only_lack_servers_makes_no_instance_critical() {
     for (result, expected) in [(Status::Passing, Some(Status::Passing)), (Status::Critical, None)] {
         rig.result(0, result);
         assert_eq!(["web", "sidecar"].map(|id| rig.owner.local().known_status(id)), [expected; 2]);
+    }
+}
+
+#[test]
+fn the_first_output_of_a_failure_is_written_at_once() {
+    let mut rig = Rig::new();
+    rig.ask(with_ttl("web"));
+    rig.take_writes();
+
+    let writes = ["refused", "refused again"].map(|output| {
+        rig.ask(beat("web-ttl", Status::Critical, output));
+        rig.take_writes().len()
+    });
+    assert_eq!(writes, [1, 0]);
+}
+
+#[test]
+fn a_long_outage_makes_the_timelines_of_the_changed_services_partial() {
+    for (millis, expected) in [(120_000, [true, true, false]), (9000, [false; 3])] {
+        let mut rig = Rig::new();
+        ["web", "db"].iter().for_each(|id| drop(rig.ask(with_ttl(id))));
+
+        rig.server_fault = Some(Some(Outcome::Unreachable));
+        rig.ask(beat("web-ttl", Status::Passing, ""));
+        rig.ask(beat("web-ttl", Status::Critical, ""));
+        rig.ask(with_ttl("new"));
+        rig.server_fault = None;
+        rig.pass(millis);
+
+        let is_partial = |name: &str| {
+            let query = ServiceTimeline { service_name: name.into(), since: None };
+            query.run(&rig.catalog, &mut ReadSet::default()).unwrap().answer.partial
+        };
+        assert_eq!(["web", "new", "db"].map(is_partial), expected);
     }
 }

@@ -1,0 +1,65 @@
+//! The numbers of instances of each service, for metrics.
+
+use wire::time::GoTime;
+
+use super::record::View;
+use super::{Cause, Check, Event, Status};
+use crate::catalog::{fold, index};
+use crate::{Folded, Index, State};
+
+/// The instances of one service, by [`Status`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ServiceCount {
+    /// In lower case.
+    pub service: Folded,
+    pub by_status: [(Status, usize); 3],
+}
+
+impl ServiceCount {
+    fn empty(service: Folded) -> Self {
+        ServiceCount {
+            service,
+            by_status: [Status::Passing, Status::Warning, Status::Critical].map(|status| (status, 0)),
+        }
+    }
+}
+
+impl State {
+    /// It rises whenever [`service_counts`] may have changed.
+    #[must_use]
+    pub fn health_index(&self) -> Index {
+        self.indexes.max(&[index::SERVICES, index::CHECKS]).max(self.restored)
+    }
+}
+
+/// Counts the instances of all services, in the order of their names. Those that have died since `since` follow.
+#[must_use]
+pub fn service_counts(state: &State, since: GoTime) -> Vec<ServiceCount> {
+    let mut counts: Vec<ServiceCount> = Vec::new();
+    for (name, instance) in state.catalog.instances_by_name() {
+        if counts.last().is_none_or(|last| last.service != *name) {
+            counts.push(ServiceCount::empty(name.clone()));
+        }
+        if let Some(last) = counts.last_mut() {
+            last.by_status[View::current(state, instance).status() as usize].1 += 1;
+        }
+    }
+
+    let names = state.timelines.heads().map(|head| fold(&head.name));
+    counts.extend(names.filter(|name| has_died(state, name, since)).map(ServiceCount::empty));
+    counts
+}
+
+/// Whether the last instance of this service has failed, and was then removed automatically.
+fn has_died(state: &State, service: &Folded, since: GoTime) -> bool {
+    if state.catalog.instances_of(service).next().is_some() {
+        return false;
+    }
+
+    state.timelines.entries_of(service).max_by_key(|entry| entry.index).is_some_and(|last| {
+        let is_cleanup = last.event == Event::Removed && matches!(last.cause, Cause::Timeout | Cause::NodeLeft);
+        let has_crashed = last.check.as_ref().is_some_and(Check::tells_of_crash);
+
+        (is_cleanup || has_crashed) && last.previous_status == Some(Status::Critical) && last.time >= since
+    })
+}

@@ -1,0 +1,123 @@
+//! Folds the repeated changes of one instance into an entry with a count.
+//!
+//! Invariants: only entries with the same subject are folded, so flapping hides no other change. Only a crash loop
+//! takes the results of checks along. A removal that no registration has followed is never folded.
+
+use std::sync::Arc;
+
+use wire::duration::GoDuration;
+
+use super::{Cause, Entry, Event, Status};
+
+/// An instance flaps from its third failure on, if no two changes are further apart than the gap.
+const FLAP_CHANGES: usize = 5;
+const FLAP_GAP: GoDuration = GoDuration::from_secs(600);
+/// A longer failure is an outage, and an instance that runs for longer is in no crash loop.
+const BRIEF: GoDuration = GoDuration::from_secs(60);
+
+/// What an entry is about.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Subject<'a> {
+    Check(&'a str),
+    Registration,
+    Address,
+}
+
+fn subject(entry: &Entry) -> Subject<'_> {
+    match (entry.event, entry.cause, &entry.check) {
+        (Event::Address, ..) => Subject::Address,
+        (Event::Status | Event::Flapping, Cause::Check | Cause::Node | Cause::Maintenance, Some(check)) => {
+            Subject::Check(&check.check_id)
+        }
+        _ => Subject::Registration,
+    }
+}
+
+fn is_failure(entry: &Entry) -> bool {
+    match entry.event {
+        Event::Removed | Event::Flapping => true,
+        Event::Status => entry.check.as_ref().and_then(|check| check.status) > Some(Status::Passing),
+        Event::Registered | Event::Address => false,
+    }
+}
+
+/// Folds the last entry with those before it, if its subject flaps.
+pub(super) fn fold_latest(entries: &mut Vec<Arc<Entry>>) {
+    let Some(last) = entries.last().filter(|last| matches!(last.event, Event::Status | Event::Registered)) else {
+        return;
+    };
+    let is_restart = last.event == Event::Registered;
+    let registered = entries.iter().rposition(|entry| !is_restart && subject(entry) == Subject::Registration);
+    let same =
+        Vec::from_iter((registered.unwrap_or(0)..entries.len()).filter(|at| subject(&entries[*at]) == subject(last)));
+
+    let is_close = |pair: &&[usize]| {
+        let [earlier, later] = [pair[0], pair[1]].map(|at| &entries[at]);
+        let must_be_brief =
+            if is_restart { earlier.status.is_some() } else { earlier.status == Some(Status::Critical) };
+        later.start().1.since(&earlier.time) <= if must_be_brief { BRIEF } else { FLAP_GAP }
+    };
+    let run = &same[same.len() - 1 - same.windows(2).rev().take_while(is_close).count()..];
+
+    // The first registration and the first success are not part of it.
+    let run = if is_failure(&entries[run[0]]) { run } else { &run[1..] };
+    if run.len() >= FLAP_CHANGES || run.len() > 1 && entries[run[0]].event == Event::Flapping {
+        let span = entries[run[0]].start().0..last.index;
+        fold(entries, run);
+        entries.retain(|entry| !(is_restart && entry.cause == Cause::Check && span.contains(&entry.index)));
+    }
+}
+
+/// Makes room in an instance that flaps slowly. Returns whether one check had two changes under one registration.
+pub(super) fn fold_oldest(entries: &mut Vec<Arc<Entry>>) -> bool {
+    let pair_from = |first: usize| {
+        let own @ Subject::Check(_) = subject(&entries[first]) else { return None };
+        let mut later = (first + 1..entries.len()).take_while(|at| subject(&entries[*at]) != Subject::Registration);
+        later.find(|at| subject(&entries[*at]) == own).map(|second| [first, second])
+    };
+
+    // The check with the most changes gives way, so that a single outage of the node stays as it is.
+    let changes = |first: usize| {
+        let same = entries.iter().filter(|other| subject(other) == subject(&entries[first]));
+        same.fold(0, |sum, entry| entry.count.saturating_add(sum))
+    };
+    let pairs = (0..entries.len()).rev().filter_map(pair_from);
+    let pair = pairs.max_by_key(|[first, _]| changes(*first));
+
+    pair.inspect(|pair| fold(entries, pair)).is_some()
+}
+
+/// Replaces the entries at these ascending positions with one, in the place of the last.
+fn fold(entries: &mut Vec<Arc<Entry>>, positions: &[usize]) {
+    let [earlier @ .., end] = positions else { return };
+    let parts = || positions.iter().map(|at| &*entries[*at]);
+    let first = &entries[positions[0]];
+    let last = &entries[*end];
+    let (first_index, first_time) = first.start();
+
+    let mut outputs = parts().filter(|part| is_failure(part)).filter_map(|part| match part.event {
+        Event::Flapping => Some(&part.first_output),
+        _ => Some(&part.check.as_ref()?.output),
+    });
+    let failures = parts().filter(|part| is_failure(part));
+    let worst = failures.max_by_key(|part| part.check.as_ref().and_then(|check| check.status));
+
+    let folded = Entry {
+        time: last.time,
+        index: last.index,
+        event: Event::Flapping,
+        status: last.status,
+        previous_status: first.previous_status,
+        address: last.address.clone(),
+        first_output: outputs.find(|output| !output.is_empty()).cloned().unwrap_or_default(),
+        count: parts().fold(0, |sum, part| part.count.saturating_add(sum)),
+        first_time: Some(first_time),
+        first_index: Some(first_index),
+        ..worst.unwrap_or(last).clone()
+    };
+
+    entries[*end] = Arc::new(folded);
+    for at in earlier.iter().rev() {
+        entries.remove(*at);
+    }
+}
