@@ -451,8 +451,8 @@ impl Client {
         Client { settings: Arc::new(Settings { token, ..Settings::clone(&self.settings) }), ..self.clone() }
     }
 
-    /// A client with the owner's token, if a refusal names a data directory whose agent has this client's address.
-    fn for_owner(&self, refusal: &HeaderMap) -> Option<Client> {
+    /// A client with the owner's token, if a response names a data directory whose agent has this client's address.
+    fn for_owner(&self, response: &HeaderMap) -> Option<Client> {
         let settings = &self.settings;
         let address = match &settings.target {
             // Another program may listen at the other address of that name.
@@ -462,7 +462,7 @@ impl Client {
             Target::Unix(path) => std::path::absolute(path).ok()?.to_str()?.to_owned(),
             Target::Within(_) => return None,
         };
-        let token = Some(Secret(owners_token(refusal.get(OWNER_HEADER)?, &address)?.expose().to_owned()));
+        let token = Some(Secret(owners_token(response.get(OWNER_HEADER)?, &address)?.expose().to_owned()));
 
         let is_plain_tcp = !settings.encrypted && matches!(settings.target, Target::Tcp(_));
         let target = if is_plain_tcp { Target::Tcp(address) } else { settings.target.clone() };
@@ -535,6 +535,12 @@ impl Client {
                 let built = built.map_err(|error| Failure::Transport(format!("{subject}: {error}")))?;
                 let exchanged = client.exchange(built).await;
                 let (response, sender) = exchanged.map_err(|text| Failure::Transport(format!("{subject}: {text}")))?;
+                let may_be_owner = request.is_for_owner && can_repeat && client.settings.token.is_none();
+                if may_be_owner && let Some(client) = self.for_owner(response.headers()) {
+                    owner = Some(client);
+                    continue;
+                }
+
                 let status = response.status();
                 let is_fine = status == StatusCode::OK
                     || (missing_is_fine && status == StatusCode::NOT_FOUND)
@@ -548,11 +554,6 @@ impl Client {
                     }
                     path = elsewhere;
                     redirects += 1;
-                    continue;
-                }
-                let may_be_owner = request.is_for_owner && can_repeat && client.settings.token.is_none();
-                if may_be_owner && let Some(client) = self.for_owner(response.headers()) {
-                    owner = Some(client);
                     continue;
                 }
                 let body = Limited::new(response.into_body(), ERROR_BYTES_MAX).collect().await;

@@ -50,7 +50,7 @@ pub use self::head::Head;
 pub use self::http1::{Connection, Limits, Service, Transport};
 use self::log::Logged;
 pub use self::options::{Options, asked_datacenter, elsewhere, read_options, token};
-pub use self::owner::owners_rights;
+pub use self::owner::{advise_reader, owners_rights};
 pub use self::path::{cleaned, is_printable};
 pub use self::read::{BodyMeta, FILTERED, Rendered, X_CACHE, failed, serve_query, set_cache, set_meta, set_txn_meta};
 pub use self::reply::{Body, JSON, PLAIN, Reply};

@@ -7,7 +7,7 @@ use http::{HeaderName, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use state::member::OWNER_HEADER;
 
-use super::{Failure, Request, token};
+use super::{Failure, Reply, Request, token};
 use crate::Api;
 
 /// `None` unless the request has the owner's token, and its route accepts that.
@@ -19,9 +19,24 @@ pub fn owners_rights(api: &Api, req: &Request) -> Option<Arc<dyn Authorizer>> {
 /// Tells a caller on this host where the owner's token is. Without servers, a refusal has the status 500.
 pub(super) fn advise(api: &Api, req: &Request, failure: Failure) -> Failure {
     let is_refusal = matches!(failure.status, StatusCode::FORBIDDEN | StatusCode::INTERNAL_SERVER_ERROR);
-    let may_help = req.facts.is_for_owner && is_refusal && token(req).is_empty() && api.is_on_this_host(req);
-    let Some(dir) = api.agent.owners_directory().filter(|_| may_help) else { return failure };
+    match owners_directory(api, req).filter(|_| is_refusal) {
+        Some(dir) => failure.with_header(HeaderName::from_static(OWNER_HEADER), &dir),
+        None => failure,
+    }
+}
 
-    let encoded = utf8_percent_encode(&dir.to_string_lossy(), NON_ALPHANUMERIC).to_string();
-    failure.with_header(HeaderName::from_static(OWNER_HEADER), &encoded)
+/// The same for a list, from which ACLs drop rows without a refusal.
+#[must_use]
+pub fn advise_reader(api: &Api, req: &Request, reply: Reply) -> Reply {
+    match owners_directory(api, req) {
+        Some(dir) => reply.with_header(HeaderName::from_static(OWNER_HEADER), &dir),
+        None => reply,
+    }
+}
+
+fn owners_directory(api: &Api, req: &Request) -> Option<String> {
+    let may_help = req.facts.is_for_owner && token(req).is_empty() && api.is_on_this_host(req);
+    let dir = api.agent.owners_directory().filter(|_| may_help)?;
+
+    Some(utf8_percent_encode(&dir.to_string_lossy(), NON_ALPHANUMERIC).to_string())
 }

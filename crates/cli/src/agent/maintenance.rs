@@ -89,7 +89,7 @@ fn list(invocation: &mut Invocation<'_>) -> Exit {
         .map_err(|failure| format!("{ASKING}: {failure}"))?;
     const ERROR_PREFIX: &str = "Error getting checks";
     let checks: BTreeMap<String, Check> = invocation
-        .ask(Request::get("/v1/agent/checks"), ERROR_PREFIX)?
+        .ask(Request::get("/v1/agent/checks").or_as_owner(), ERROR_PREFIX)?
         .json()
         .map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
     for check in checks.values() {

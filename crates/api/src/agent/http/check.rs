@@ -23,7 +23,7 @@ pub(super) fn routes() -> Vec<Route> {
             pattern: "/v1/agent/checks",
             methods: &["GET"],
             guard: Guard::Handler("service:read or node:read on each row"),
-            facts: Facts::AGENT,
+            facts: Facts::AGENT.for_owner(),
             handler: |api, req, caller| Box::pin(list(api, req, caller)),
         },
         Route {
@@ -92,7 +92,7 @@ async fn list(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Fa
         .filter(|check| filter.keeps(&***check))
         .map(|check| (check.check_id.as_str(), &**check))
         .collect();
-    Ok(Reply::json(&shown).filtered(checks.len() < known, &*caller.may))
+    Ok(crate::http::advise_reader(api, req, Reply::json(&shown).filtered(checks.len() < known, &*caller.may)))
 }
 
 async fn register(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, Failure> {
