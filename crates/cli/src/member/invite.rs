@@ -118,7 +118,11 @@ fn invite(invocation: &mut Invocation<'_>, is_json: bool) -> Exit {
     if terms.replace && !terms.node.is_empty() && lacks_member(invocation, &terms.node) {
         invocation.io.complain(format_args!("\nNo member is called {:?}, so the host replaces none.", terms.node));
     }
-    if !loses.is_empty() {
+    if !loses.is_empty() && !terms.replace {
+        invocation.io.complain(format_args!(
+            "\nWarning: unlike the earlier hosts, those with this invitation lack {loses}.\nTo keep that, repeat it with -service and -policy."
+        ));
+    } else if !loses.is_empty() {
         invocation.io.complain(format_args!(
             "\nWith this invitation, {} loses {loses}.\nTo add a permission and keep the others, use `{} cluster permissions`.",
             terms.node, invocation.program.name

@@ -112,7 +112,7 @@ const DENIED: Kind = |text| state::Error::from(Denied::quoted(text)).into();
 const NOT_FOUND: Kind = |text| state::Error::not_found(text).into();
 
 /// The errors that are known by the start of their text.
-const BY_START: [(&str, Kind); 25] = [
+const BY_START: [(&str, Kind); 26] = [
     ("ACL bootstrap no longer allowed", Error::AlreadyBootstrapped),
     ("rpc: can't find ", Error::UnknownMethod),
     ("Cannot resolve root ACL", DENIED),
@@ -134,6 +134,7 @@ const BY_START: [(&str, Kind); 25] = [
     ("there is a member ", INVALID),
     ("there is no group ", NOT_FOUND),
     ("there is no invitation ", NOT_FOUND),
+    ("two hosts are called ", INVALID),
     ("there is no policy ", INVALID),
     ("this cluster was set up by hand", INVALID),
     (state::intention::NOT_FOUND, NOT_FOUND),

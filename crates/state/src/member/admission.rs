@@ -59,7 +59,7 @@ impl fmt::Display for Refusal {
         match self {
             Refusal::NotAMember => f.write_str("the cluster does not list this host. It needs a new invitation"),
             Refusal::Expelled => {
-                f.write_str("this host was expelled. It needs an empty data directory and a new invitation")
+                f.write_str("this host was expelled or retired. It needs an empty data directory and a new invitation")
             }
             Refusal::ExpelledWithWrites => f.write_str(
                 "this host was expelled, and has writes that the cluster lacks. Stop it, and save them with \

@@ -3,7 +3,7 @@
 //! Invariants: the default token is the truth, because an operator may have edited it. A change keeps such edits, and the
 //! token's secret. A group's invitations change with its members, so later hosts get the same.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ::acl::{Authorizer as _, DefaultPolicy, Need, Resource, TokenAuthorizer};
@@ -15,7 +15,8 @@ use super::invitation::LIST_MAX;
 use super::{Invitation, Member, Terms};
 use crate::acl::{AclCommand, Link, ServiceIdentity, Token, TokenBatchSet, resolve};
 use crate::catalog::fold;
-use crate::{Apply, Error, ReadSet, State};
+use crate::timeline::Cause;
+use crate::{Apply, Error, Folded, ReadSet, State};
 
 /// Services and policies, by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,6 +85,20 @@ impl State {
         }
     }
 
+    /// What the host of an invitation with these terms would lack, beside the member that it replaces or its group.
+    #[must_use]
+    pub fn permissions_lost_by(&self, terms: &Terms) -> Permissions {
+        let is_of_group = |group: &str| !group.is_empty() && group == terms.group;
+        let invitations = self.member.invitations.values().filter(|it| !it.is_revoked && is_of_group(&it.terms.group));
+
+        let replaced = self.members().find(|member| member.is_called(&terms.node));
+        let model = replaced.or_else(|| self.members().find(|member| is_of_group(&member.group)));
+        let of_member = model.map(|member| self.permissions_of(member));
+        let before = of_member.or_else(|| Some(invitations.max_by_key(|it| it.created)?.terms.permissions()));
+
+        before.unwrap_or_default().without(&terms.permissions())
+    }
+
     /// Whether this is the default token of another host than `node`.
     pub(crate) fn is_token_of_other_host(&self, accessor: &str, node: &str) -> bool {
         let member = self.member_with_token(accessor).filter(|member| member.default_token == accessor);
@@ -98,8 +113,9 @@ impl State {
         Some(resolved.ok()?.authorizer(DefaultPolicy::Deny))
     }
 
-    /// What the catalog shows that this member uses, and that `after` would forbid.
-    fn lost_in_use(&self, after: &State, member: &Member) -> BTreeSet<String> {
+    /// What the catalog shows that this member uses, and that `after` would forbid. `departed` has the services that
+    /// have left the catalog with their nodes.
+    fn lost_in_use(&self, after: &State, member: &Member, departed: &BTreeMap<Folded, Vec<&str>>) -> BTreeSet<String> {
         let Some((before, after)) = self.rights_of(member).zip(after.rights_of(member)) else { return BTreeSet::new() };
         let is_lost = |resource| before.allows(Need::write(resource)) && !after.allows(Need::write(resource));
 
@@ -107,6 +123,10 @@ impl State {
         let services = self.catalog.instances_on(&node).map(|instance| &instance.service.service);
         let lost = services.filter(|name| is_lost(Resource::Service(name)));
         let mut lost: BTreeSet<_> = lost.map(|name| format!("{} runs the service {name:?}", member.name)).collect();
+
+        let ran = departed.get(&node).filter(|_| self.catalog.node(&node).is_none()).into_iter().flatten();
+        let ran = ran.filter(|name| is_lost(Resource::Service(name)));
+        lost.extend(ran.map(|name| format!("{} is off and ran the service {name:?}", member.name)));
 
         if self.session.of_node(&member.name).next().is_some() && is_lost(Resource::Session(&member.name)) {
             lost.insert(format!("{} has sessions", member.name));
@@ -163,7 +183,12 @@ impl PermissionChange {
 
         let mut after = state.clone();
         self.apply(&mut after, &mut Apply::new(state.applied))?;
-        Ok(self.members(state).flat_map(|member| state.lost_in_use(&after, member)).collect())
+
+        let mut departed: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (service, last) in state.timelines.last_entries().filter(|(_, last)| last.cause == Cause::NodeLeft) {
+            departed.entry(fold(&last.node)).or_default().push(service);
+        }
+        Ok(self.members(state).flat_map(|member| state.lost_in_use(&after, member, &departed)).collect())
     }
 
     fn members<'a>(&self, state: &'a State) -> impl Iterator<Item = &'a Member> {

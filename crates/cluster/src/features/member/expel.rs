@@ -105,6 +105,9 @@ impl Expel {
     async fn remove(&self, server: &LocalServer, removal: Removal) -> Result<Expelled, Error> {
         let state = server.state();
         let members = self.find(&state, &server.servers_report().await?.servers)?;
+        if removal == Removal::Expulsion {
+            self.require_unambiguous(&state)?;
+        }
 
         let expelled = Expelled {
             managed: state.authority().is_some(),
@@ -149,6 +152,20 @@ impl Expel {
         let former = state.expelled_members().filter(|gone| gone.is_called(&self.node));
         let found = current.or_else(|| former.max_by_key(|gone| gone.expelled_at).cloned());
         found.map(|member| vec![member]).ok_or_else(|| state::Error::not_found(format!("no member is {:?}", self.node)))
+    }
+
+    /// The operator may mean a retired server, whose replacement has its name.
+    fn require_unambiguous(&self, state: &State) -> Result<(), state::Error> {
+        let Some(current) = state.members().find(|member| member.is_called(&self.node)) else { return Ok(()) };
+        let retired = state.expelled_members().filter(|gone| gone.is_retired && gone.is_server);
+        let namesakes = retired.filter(|gone| gone.is_called(&self.node) && gone.node_id != current.node_id);
+
+        namesakes.max_by_key(|gone| gone.expelled_at).map_or(Ok(()), |gone| {
+            Err(state::Error::invalid(format!(
+                "two hosts are called {:?}. Name the retired one as {}, or the current one as {}",
+                self.node, gone.node_id, current.node_id
+            )))
+        })
     }
 
     /// A host of a cluster that is not managed.

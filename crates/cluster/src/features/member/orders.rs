@@ -60,7 +60,7 @@ pub struct Invited {
     #[serde(with = "acl::secret::exposed")]
     pub invitation: Secret,
     pub status: InvitationStatus,
-    /// What the member that it replaces has, and the invitation lacks.
+    /// What the member that it replaces or its group has, and the invitation lacks.
     pub loses: Permissions,
 }
 
@@ -96,9 +96,7 @@ impl Endpoint for Invite {
             addresses,
         };
 
-        let replaced = state.members().find(|member| member.is_called(&self.terms.node));
-        let loses =
-            replaced.map(|old| state.permissions_of(old).without(&self.terms.permissions())).unwrap_or_default();
+        let loses = state.permissions_lost_by(&self.terms);
         let follows_servers = self.terms.addresses.is_empty() && !self.terms.group.is_empty();
 
         let mut invitation = Invitation::new(&state, self.terms, &ticket.id, &ticket.secret, now())?;
