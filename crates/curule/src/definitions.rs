@@ -137,6 +137,29 @@ pub(crate) fn checked(mut loaded: Loaded) -> Result<Loaded, String> {
     Ok(loaded)
 }
 
+/// Compat: `validate` accepts these checks, and the agent then refuses to start.
+pub(crate) fn require_runnable_checks(runtime: &Runtime, is_first_start: bool) -> Result<(), String> {
+    let Definitions { services, checks } = Definitions::of(runtime)?;
+    let has_script = checks.iter().any(|definition| definition.check.is_script())
+        || services.iter().any(|service| service.all_checks().any(|check| check.is_script()));
+
+    if has_script && !runtime.agent_checks.enable_local_scripts {
+        return Err("a check runs a script, so the agent needs enable_local_script_checks = true".to_owned());
+    }
+
+    // A check may also belong to a sidecar, or to a service that an earlier run has stored.
+    let ids: Vec<_> = services.iter().map(|service| service.node_service().id.to_lowercase()).collect();
+    let is_unknown = |id: &String| {
+        let id = id.to_lowercase();
+        !id.is_empty()
+            && !ids.iter().any(|own| [id.as_str(), id.trim_end_matches("-sidecar-proxy")].contains(&own.as_str()))
+    };
+    match checks.iter().map(|check| &check.service_id).find(|id| is_first_start && is_unknown(id)) {
+        Some(id) => Err(format!("a check has the service_id {id:?}, which no file defines")),
+        None => Ok(()),
+    }
+}
+
 /// The warning for an invalid initial status of a check.
 fn status_fault(written: &str) -> Option<String> {
     let registered = status(written);

@@ -11,12 +11,12 @@ use cluster::Backoff;
 use go::flags::{Flag, Kind};
 use state::member::{Grant, Ticket, TicketError, key_id};
 
-use super::copied::this_machine;
+use super::CONNECT_WAIT;
+use super::copied::{original_machine, this_machine, try_to_drop};
 use super::place::{FLAGS, Part, Place, block_on};
 
 /// Far more than an invitation with all its addresses.
 const PASTED_BYTES_MAX: u64 = 1 << 20;
-const CONNECT_WAIT: Duration = Duration::from_secs(2);
 const RETRY: Backoff = Backoff { min: Duration::from_millis(250), max: Duration::from_secs(3) };
 
 const WAIT: Flag = Flag::new(
@@ -50,6 +50,15 @@ fn join(invocation: &mut Invocation<'_>, ticket: &Ticket) -> Result<(), JoinErro
     let part = Part { is_server: ticket.is_server, datacenter: &ticket.datacenter, node: &ticket.node };
     let mut place = Place::new(invocation, &part)?;
     place.require_own_data_dir()?;
+
+    // An invitation with a name is for that member, also on another machine.
+    let is_open = !ticket.is_server && ticket.node.is_empty();
+    if let Some(original) = block_on(original_machine(&place.runtime))?.filter(|_| is_open)
+        && patiently(invocation, |_| block_on(try_to_drop(&place.runtime, &original, ticket)))?
+    {
+        invocation.io.say(format_args!("This is a copy of {}, and joins as itself.\n", original.host_name));
+        place = Place::new(invocation, &part)?;
+    }
 
     let former = place.files().stored()?.filter(|stored| !stored.expelled).map(|stored| stored.grant);
     let grant = fetch_grant(invocation, &place, ticket, former.as_ref())?;
@@ -102,20 +111,35 @@ fn fetch_grant(
     former: Option<&Grant>,
 ) -> Result<Grant, JoinError> {
     let host = super::host(&place.runtime, &place.node_id, None);
+
+    patiently(invocation, |invocation| {
+        let error = match block_on(agent::trust::member::join(&host, ticket, || place.claim())) {
+            Err(error @ JoinError::Temporary(_)) => error,
+            result => return result.map(|stored| stored.grant),
+        };
+        let Some(former) = former.filter(|it| brings_nothing_new(ticket, it) && !may_be_left_out(it)) else {
+            return Err(error);
+        };
+
+        invocation.io.complain(format_args!("No server has confirmed that this host is still a member: {error}\n"));
+        Ok(former.clone())
+    })
+}
+
+/// Repeats an attempt after temporary errors, for as long as `-wait` says.
+fn patiently<T>(
+    invocation: &mut Invocation<'_>,
+    attempt: impl Fn(&mut Invocation<'_>) -> Result<T, JoinError>,
+) -> Result<T, JoinError> {
     let wait = invocation.duration("wait").to_std();
     let started = Instant::now();
     let mut failures = 0;
 
     loop {
-        let error = match block_on(agent::trust::member::join(&host, ticket, || place.claim())) {
-            Ok(stored) => return Ok(stored.grant),
-            Err(error @ JoinError::Final(_)) => return Err(error),
-            Err(error) => error,
+        let error = match attempt(invocation) {
+            Err(error @ JoinError::Temporary(_)) => error,
+            result => return result,
         };
-        if let Some(former) = former.filter(|it| brings_nothing_new(ticket, it) && !may_be_left_out(it)) {
-            invocation.io.complain(format_args!("No server has confirmed that this host is still a member: {error}\n"));
-            return Ok(former.clone());
-        }
 
         let left = wait.saturating_sub(started.elapsed());
         if left.is_zero() {
@@ -185,10 +209,9 @@ fn require_same_host(ticket: &Ticket, grant: &Grant) -> Result<(), String> {
     };
 
     let name = &grant.name;
-    let server = if grant.is_server { " -server" } else { "" };
     Err(format!(
         "this host is the {} {name:?} already, and the invitation is for {other}. To change what its programs may do, \
-         invite it with{server} -node={name} -replace. For another role or name, expel it and empty its data directory",
+         use `cluster permissions`. For another role or name, retire it and empty its data directory",
         role(grant.is_server)
     ))
 }

@@ -5,6 +5,7 @@ mod copied;
 mod init;
 mod join;
 mod place;
+mod startable;
 
 use std::path::Path;
 use std::time::Duration;
@@ -24,6 +25,7 @@ pub(crate) use self::copied::drop_copied_identity;
 
 pub(crate) const COMMANDS: &[Command] = &[init::INIT, join::JOIN];
 
+const CONNECT_WAIT: Duration = Duration::from_secs(2);
 const RETRY: Backoff = Backoff { min: Duration::from_secs(1), max: Duration::from_secs(30) };
 /// The settings of each managed cluster. `cluster.hcl` shows them, and they hold without that file too.
 ///

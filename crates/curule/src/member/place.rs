@@ -7,18 +7,18 @@
 
 use std::cell::OnceCell;
 use std::fs::{File, TryLockError};
-use std::net::{IpAddr, UdpSocket};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use agent::trust::member::{Files, JoinError};
 use cli::Invocation;
 use config::sources::Source;
-use config::{Flags, Format, Host, Runtime, Sources};
+use config::{Flags, Format, Host, Loaded, Runtime, Sources};
 use go::flags::{Flag, Kind};
 use go::quote;
 
-use super::SECURED;
+use super::{SECURED, startable};
 use crate::node_id;
 
 const FILE: &str = "cluster.hcl";
@@ -89,11 +89,11 @@ impl Place {
             settings(part.is_server, [node, part.datacenter, &data_dir, parsed.text("bind"), parsed.text("advertise")]);
         let default = hcl("defaults", &format!("data_dir = {}", quote(DEFAULT_DATA_DIR)));
         let current = [vec![default], files.clone()].concat();
-        let wanted = load([current.clone(), vec![hcl("flags", &given)]].concat())?;
+        let wanted = load([current.clone(), vec![hcl("flags", &given)]].concat())?.runtime;
         if files.iter().any(|file| file.name == path)
             && let Ok(current) = load(current)
         {
-            require_same_member(&path, &current.data_dir, &wanted.data_dir)?;
+            require_same_member(&path, &current.runtime.data_dir, &wanted.data_dir)?;
         }
 
         // Then the file in its place among the others, which may override it.
@@ -101,16 +101,16 @@ impl Place {
         let text = own_text(part.is_server, &wanted, parsed.text("advertise"), own.as_deref());
         files.retain(|file| file.name != path);
         files.insert(files.partition_point(|file| file.name < path), hcl(&path, &text));
-        let runtime = load(files)?;
+        let runtime = startable::checked(load(files.clone())?)?;
+        if let Some(user) = user_of_package(&config_dir) {
+            files.retain(|file| file.name != path);
+            startable::require_access(&runtime, &files, &user)?;
+        }
 
         let pairs = KEYS.into_iter().zip(identifying(&wanted).into_iter().zip(identifying(&runtime)));
         let overridden = pairs.filter(|(_, (wanted, got))| wanted != got).map(|(key, _)| key).next();
         if let Some(key) = overridden.or((runtime.server != part.is_server).then_some("server")) {
             return Err(format!("another file in {} sets {key} otherwise. Remove it there", config_dir.display()));
-        }
-        require_own_address(runtime.addresses.bind)?;
-        if let Some(fault) = crate::files::faults(&runtime).into_iter().next() {
-            return Err(fault);
         }
 
         let found = identity_in(&runtime.data_dir);
@@ -166,9 +166,7 @@ impl Place {
     fn make_data_dir(&self) -> Result<(), String> {
         let dir = &self.runtime.data_dir;
         let missing: Vec<_> = dir.ancestors().take_while(|it| !it.as_os_str().is_empty() && !it.exists()).collect();
-        let of_user = |path: &Path| fs::metadata(path).ok().filter(|it| !platform::files::is_of_root(it));
-        let of_package =
-            of_user(Path::new(DEFAULT_DATA_DIR)).filter(|_| self.config_dir == Path::new(DEFAULT_CONFIG_DIR));
+        let of_package = user_of_package(&self.config_dir);
 
         // An existing directory is not ours to give away.
         if missing.is_empty() && of_package.is_some() && of_user(dir).is_none() && self.found.1.is_none() {
@@ -229,22 +227,22 @@ impl Place {
     }
 }
 
+/// `None` if it is missing, or belongs to root.
+fn of_user(path: &Path) -> Option<fs::Metadata> {
+    fs::metadata(path).ok().filter(|it| !platform::files::is_of_root(it))
+}
+
+/// A file of the service's account, if this is the package's configuration.
+fn user_of_package(config_dir: &Path) -> Option<fs::Metadata> {
+    of_user(Path::new(DEFAULT_DATA_DIR)).filter(|_| config_dir == Path::new(DEFAULT_CONFIG_DIR))
+}
+
 /// The agent would call such an address empty, as Consul does.
 fn require_address(flag: &str, text: &str) -> Result<(), String> {
     if text.is_empty() || text.contains("{{") || text.trim().trim_matches(['[', ']']).parse::<IpAddr>().is_ok() {
         return Ok(());
     }
     Err(format!("-{flag} needs an IP address of this host, without a port, and {text:?} is none"))
-}
-
-fn require_own_address(bind: IpAddr) -> Result<(), String> {
-    match UdpSocket::bind((bind, 0)) {
-        Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => Err(format!(
-            "this host does not have the address {bind}, so its agent could not start. Behind NAT, give its own address \
-             to -bind, and the public one to -advertise"
-        )),
-        _ => Ok(()),
-    }
 }
 
 fn identity_in(data_dir: &Path) -> Identity {
@@ -317,10 +315,10 @@ fn existing_files(config_dir: &Path) -> Result<Vec<Source>, String> {
     Ok(Sources::read(flags).map_err(|error| error.to_string())?.files)
 }
 
-fn load(files: Vec<Source>) -> Result<Runtime, String> {
+fn load(files: Vec<Source>) -> Result<Loaded, String> {
     let flags = Flags::parse::<&str>(&[]).map_err(|error| error.to_string())?;
     let loaded = config::load(&Sources { flags, files, warnings: Vec::new() }, &Host::of_this_process());
-    loaded.map(|loaded| loaded.runtime).map_err(|error| error.to_string())
+    loaded.map_err(|error| error.to_string())
 }
 
 /// The ID that the agent would use.

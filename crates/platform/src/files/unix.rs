@@ -96,6 +96,15 @@ pub fn is_of_root(file: &Metadata) -> bool {
     file.uid() == 0
 }
 
+/// Whether the owner of `other` cannot read this file, or write to this directory. That user may be in any group but root's.
+#[must_use]
+pub fn is_closed_to(file: &Metadata, other: &Metadata) -> bool {
+    let for_others = if file.is_dir() { 0o002 } else { 0o004 };
+    let for_group = if file.gid() == 0 && other.gid() != 0 { 0 } else { for_others << 3 };
+
+    file.uid() != other.uid() && file.mode() & (for_group | for_others) == 0
+}
+
 /// `None` if there is no such user.
 pub fn user_id(name: &str) -> io::Result<Option<u32>> {
     Ok(nix::unistd::User::from_name(name)?.map(|user| user.uid.as_raw()))

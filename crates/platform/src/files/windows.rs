@@ -156,6 +156,11 @@ pub fn is_of_root(_: &Metadata) -> bool {
     false
 }
 
+#[must_use]
+pub fn is_closed_to(_: &Metadata, _: &Metadata) -> bool {
+    false
+}
+
 /// A copy belongs to the account that has made it.
 pub fn copy_owner(_: &Path, _: &Metadata) -> io::Result<()> {
     Ok(())

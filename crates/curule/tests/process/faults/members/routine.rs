@@ -1,10 +1,12 @@
 //! The weeks after `cluster init`: a host's own rights, permissions, retirements, HTTPS and scripts.
 
 use std::fs;
+use std::net::TcpListener;
 use std::os::unix::fs::{MetadataExt as _, chown};
 use std::process::Command;
 
 use conformance::{Value, free_port, json};
+use nix::sys::signal::Signal;
 
 use super::{Founder, Host, assert_refused, await_server, curule, register};
 use crate::harness::wait_until;
@@ -53,7 +55,7 @@ fn a_host_has_rights_on_itself_and_its_programs_see_no_secret() {
     let guarded = json!({"id": "guarded", "name": "guarded", "ttl": "1h", "token": founder.token});
     host.home.write("etc/checks.json", &json!({"checks": [open, guarded]}).to_string());
     host.set_up("join", &[&founder.invite(&["-service=web"])]).unwrap();
-    let mut client = host.start();
+    let client = host.start();
     await_server(&client);
 
     let own = client.get("/v1/agent/self").status(200).json();
@@ -88,6 +90,11 @@ fn a_host_has_rights_on_itself_and_its_programs_see_no_secret() {
 
     founder.agent.crash();
     assert_eq!(host.as_owner(&["reload"]).0, 0);
+    assert_eq!(host.as_owner(&["maint", "-enable", "-reason=new disk"]).0, 0);
+
+    client.crash();
+    let mut client = host.start();
+    assert!(host.as_owner(&["maint"]).1.contains("new disk"));
     assert_eq!(host.as_owner(&["leave"]).0, 0);
     assert_eq!(client.wait(), 0);
 }
@@ -124,9 +131,62 @@ fn permissions_change_without_a_restart_and_none_in_use_goes_silently() {
 }
 
 #[test]
+fn a_group_loses_no_permission_silently() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let (host, client) = founder.add("c1", &["-group=web", "-service=web"]);
+    assert_eq!(register(&client, "web"), 200);
+
+    let invite = ["cluster", "invite", "-token", &founder.token, "-group=web"];
+    assert!(founder.host.as_owner(&invite).1.contains(r#"lack the service "web""#));
+
+    client.end(Signal::SIGTERM);
+    wait_until("it has left the catalog", || founder.status_of_check(host.name, "serfHealth").is_none());
+    let removal = founder.order(&["cluster", "permissions", "-group=web", "-remove-service=web"]);
+    assert_refused(removal, r#"c1 is off and ran the service "web""#);
+}
+
+#[test]
+fn a_host_whose_agent_could_not_start_is_not_set_up() {
+    for (config, cause) in [
+        (r#"client_addr = "192.0.2.1""#, "client_addr"),
+        (r#"watches = [{ type = "key", args = ["true"] }]"#, "single key"),
+        (r#"check { name = "a", args = ["true"], interval = "1s" }"#, "enable_local_script_checks"),
+        (r#"check { name = "a", tcp = "localhost:1" }"#, "Interval"),
+        (r#"check { name = "a", ttl = "1s", service_id = "typo" }"#, "typo"),
+        (r#"pid_file = "/missing/consul.pid""#, "/missing"),
+        (r#"client_addr = "0.0.0.0" ports { dns = 8301, serf_lan = 8301 }"#, "port 8301"),
+    ] {
+        let host = Host::new("s1");
+        host.home.write("etc/wrong.hcl", config);
+
+        let token = format!("-token-out={}", host.home.path().join("token").display());
+        assert_refused(host.set_up("init", &[&token]), cause);
+    }
+}
+
+#[test]
+fn a_copy_that_repeats_the_join_needs_an_invitation_that_admits_it() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let used = founder.invite(&["-group=web", "-uses=1"]);
+    let [original, copy] = ["web-1", "web-2"].map(Host::new);
+    original.set_up("join", &[&used]).unwrap();
+
+    let dir = copy.home.data_dir();
+    assert_eq!(exit_of(Command::new("cp").arg("-aT").arg(original.home.data_dir()).arg(&dir)).0, 0);
+    fs::write(dir.join("identity/machine.json"), r#"{"HostName": "another", "Address": "127.0.0.9"}"#).unwrap();
+    let Ok(_original) = TcpListener::bind(("127.0.0.9", copy.gossip_port)) else {
+        return conformance::skipped(conformance::Missing::Other("it needs the address 127.0.0.9"));
+    };
+    assert_refused(copy.set_up("join", &[&used]), "an agent still runs");
+
+    copy.set_up("join", &[&founder.invite(&["-group=web"])]).unwrap();
+    assert!(["web-1", "web-2"].iter().all(|name| founder.member(&founder.agent, name).is_some()));
+}
+
+#[test]
 fn retiring_a_server_keeps_the_invitations_until_it_is_expelled_too() {
     let founder = Founder::new(Host::new("s1"), &[]);
-    let (_second, s2) = founder.add("s2", &["-server"]);
+    let (second, s2) = founder.add("s2", &["-server"]);
     founder.await_healthy_voters(&founder.agent, 2);
     let invitation = founder.invite(&["-group=web", "-uses=0"]);
 
@@ -136,7 +196,11 @@ fn retiring_a_server_keeps_the_invitations_until_it_is_expelled_too() {
     wait_until("it serves nothing more", || founder.get(&s2, "/v1/catalog/nodes?stale").code == 500);
     Host::new("web-1").set_up("join", &[&invitation]).unwrap();
 
-    founder.order(&["cluster", "expel", "s2"]).unwrap();
+    let id = fs::read_to_string(second.home.data_dir().join("node-id")).unwrap();
+    Host::new("s2").set_up("join", &["-wait=1m", &founder.invite(&["-server"])]).unwrap();
+    assert_refused(founder.order(&["cluster", "expel", "s2"]), &format!("the retired one as {}", id.trim()));
+
+    founder.order(&["cluster", "expel", id.trim()]).unwrap();
     assert_refused(Host::new("web-2").set_up("join", &[&invitation]), "revoked");
 }
 
