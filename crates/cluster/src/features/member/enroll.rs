@@ -90,8 +90,13 @@ impl Joins {
         })
     }
 
+    /// A group that the operator has ended is not meant to grow.
     pub(crate) fn refused_lately(&self) -> Vec<RefusedJoin> {
-        self.refusals.lock().recent(Instant::now()).cloned().collect()
+        let state = self.server.state();
+        let mut refused: Vec<_> = self.refusals.lock().recent(Instant::now()).cloned().collect();
+
+        refused.retain(|join| join.group.is_empty() || !state.has_group_ended(&join.group));
+        refused
     }
 
     /// `invitation` is the one whose secret the host has shown.

@@ -215,8 +215,13 @@ fn doctor_names_a_refused_host_until_it_has_joined() {
     let report = founder.doctor();
     assert!(report.contains("joins_refused") && report.contains("ip-10-0-0-20"), "{report}");
 
-    host.set_up("join", &[&founder.invite(&["-group=web", "-uses=0"])]).unwrap();
+    let invitation = founder.invite(&["-group=web", "-uses=0"]);
+    host.set_up("join", &[&invitation]).unwrap();
     assert!(!founder.doctor().contains("joins_refused"));
+
+    founder.order(&["cluster", "expel", "-group=web"]).unwrap();
+    assert_refused(Host::new("web-2").set_up("join", &[&invitation]), "revoked");
+    assert!(!founder.doctor().contains("joins_refused"), "the operator has ended the group");
 }
 
 #[test]
