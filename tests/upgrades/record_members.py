@@ -65,6 +65,8 @@ class Cluster:
 
 def live(cluster: Cluster) -> None:
     cluster.start("s1", SERVER, "init", "-token-out=admin.token", "-certificate-ttl=20s")
+    level = re.findall(r"feature level (\d+)", cluster.run("version"))[0]
+    wait_until("it has its feature level", lambda: f"is now {level}" in (cluster.home / "s1.log").read_text())
     cluster.save_when("s1")
 
     cluster.order("cluster", "invite", "-server")

@@ -86,23 +86,26 @@ fn a_managed_cluster_replays_retirements_and_permissions() {
 /// Such a cluster begins with a snapshot, so its server starts on the recorded files.
 fn replay_members(level: Level, commands: &[&str]) {
     let recording = Recording::all(&format!("members-{level}")).remove(0);
-    let log = disk::open(recording.dir()).unwrap();
-    let entries = log.entries(log.first_index(), log.last_index() + 1, u64::MAX).unwrap();
+    let log = disk::open(recording.dir()).expect("the recorded files open");
+    let entries = log.entries(log.first_index(), log.last_index() + 1, u64::MAX).expect("the log is whole");
     let kinds = entries.iter().filter_map(|entry| match codec::decode(&entry.data) {
         Ok(Some(Command::Member(command))) => format!("{command:?}").split('(').next().map(str::to_owned),
         _ => None,
     });
     assert_eq!(Vec::from_iter(kinds.collect::<BTreeSet<_>>()), commands);
 
-    let id = std::fs::read_to_string(recording.dir().join("node-id")).unwrap();
+    let id = std::fs::read_to_string(recording.dir().join("node-id")).expect("it has an ID");
     let (sender, states) = mpsc::channel();
     start(log, id.trim(), None, States(sender));
 
-    // The archives of such a small cluster leave out two markers.
+    // The archives of such a small cluster leave out two markers. No archive has the feature level.
     let archived = states.try_iter().map(|state| {
         let mut bytes = Vec::new();
-        codec::write_state(&state, &mut bytes).unwrap();
-        codec::read_state(&bytes[..], Limits::default()).unwrap()
+        codec::write_state(&state, &mut bytes).expect("memory takes it");
+
+        let mut read = codec::read_state(&bytes[..], Limits::default()).expect("it was just written");
+        read.raise_level(state.level());
+        read
     });
     let faults = differences(&recording, archived, level);
     assert!(faults.is_empty(), "{}", faults.concat());
