@@ -42,7 +42,7 @@ pub fn reboot_beside_returned_servers(seed: u64) -> Result<(), String> {
     site.machines[0].file = Some(vec![site.machines[0].peer()]);
     site.start(0)?;
     site.write(&[0])?;
-    lost.iter().try_for_each(|at| site.start(*at))?;
+    site.start_and_join(&lost)?;
     site.pass(10 * SECOND)?;
     if site.write_astray(&lost)? {
         return Err(format!("the lost servers serve beside the survivor{}", site.overview()));

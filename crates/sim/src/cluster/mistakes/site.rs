@@ -86,6 +86,12 @@ impl Site {
         started.map_err(|error| format!("server {at} does not start: {error}"))
     }
 
+    /// Starts servers that hear of all members at once, as after a join. Otherwise an election may come first.
+    pub(super) fn start_and_join(&mut self, servers: &[usize]) -> Verdict {
+        self.until("gossip is due", |site| (site.now + STEP).is_multiple_of(GOSSIP_INTERVAL))?;
+        servers.iter().try_for_each(|at| self.start(*at))
+    }
+
     pub(super) fn relocate(&mut self, at: usize) -> Verdict {
         self.last_place += 1;
         self.machines[at].place = self.last_place;
