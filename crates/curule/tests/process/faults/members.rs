@@ -323,7 +323,7 @@ fn no_lookup_fails_while_a_running_agent_gets_other_permissions() {
     assert_needs_restart("-bind=127.0.0.1");
     assert_needs_restart("-bind=127.0.0.2");
 
-    assert_refused(founder.host.set_up("join", &[&founder.invite(&[])]), "with -server -node=s1");
+    assert_refused(founder.host.set_up("join", &[&founder.invite(&[])]), "use `cluster permissions`");
     assert_refused(founder.order(&["cluster", "invite", "-node=S1", "-replace"]), "is a server, so add -server");
     assert_refused(host.set_up("join", &[&founder.invite(&["-node=c2"])]), "is for the node \"c2\"");
 }

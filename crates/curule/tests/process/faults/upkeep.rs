@@ -4,12 +4,13 @@
 //! New servers must wait an hour to become voters here, so the tests fail if a returning server is treated as new.
 
 use std::fs;
+use std::time::Duration;
 
 use conformance::{Agent, Value};
 use nix::sys::signal::Signal;
 
 use crate::fixture::{FAST, settle};
-use crate::harness::{Home, Process, wait_until};
+use crate::harness::{Home, Process, wait_until, wait_within};
 use crate::netns::{Net, Node, in_own_network};
 
 const CONFIG: &str = r#"
@@ -143,7 +144,10 @@ fn a_copy_of_a_running_server_has_no_vote_until_it_replaces_that_one() {
         wait_until("the copy knows what it is", || copy_home.log().contains(&cause));
 
         original.crash();
-        wait_until("the copy is repaired", || copy_home.log().contains("repaired from its peers"));
+        // It first waits 30 s for its original.
+        wait_within(Duration::from_secs(60), "the copy is repaired", || {
+            copy_home.log().contains("repaired from its peers")
+        });
         wait_until("it has the write", || has(&copy, "later"));
     });
 }
