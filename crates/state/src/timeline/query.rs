@@ -1,7 +1,6 @@
 //! The timeline of one service, and the list of services that have vanished.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use acl::{AllowAll, Authorizer, Need, Resource};
 use serde::{Deserialize, Serialize};
@@ -191,28 +190,28 @@ impl Query for ServiceTimeline {
         seen.note(Topic::Timelines);
 
         let mut filtered = false;
-        let mut is_readable = |node: &str| {
-            let is_readable = may.allows(Need::read(Resource::Node(node)));
+        let mut is_readable = |node: &str, service: &str| {
+            let is_readable = may_read(node, service, may);
             filtered |= !is_readable;
             is_readable
         };
 
         let mut census = Census::default();
-        for instance in state.catalog.instances_of(&name).filter(|instance| is_readable(&instance.node)) {
+        for instance in state.catalog.instances_of(&name).filter(|it| is_readable(&it.node, &it.service.service)) {
             let status = View::current(state, instance).status();
             census.set(&instance.node_key, &instance.id_key, Some(Phase::Steady(status)));
         }
 
-        let recent = state.timelines.entries_of(&name).filter(|entry| self.since <= Some(entry.time));
-        let mut entries: Vec<Entry> =
-            recent.filter(|entry| is_readable(&entry.node)).map(|entry| shown(entry, may)).collect();
+        let recent = state.timelines.spelled_entries_of(&name).filter(|(_, entry)| self.since <= Some(entry.time));
+        let readable = recent.filter(|(service, entry)| is_readable(&entry.node, service));
+        let mut entries: Vec<Entry> = readable.map(|(_, entry)| shown(entry, may)).collect();
         entries.sort_by_key(|entry| entry.index);
 
         let points = census.undo(&entries);
         let mut notes = self.notes(state, !census.instances.is_empty());
         // Like Consul's header, this tells nothing to a client without a token.
         if filtered && may.accessor().is_some_and(|accessor| accessor != crate::acl::ANONYMOUS_ID) {
-            notes.push("Instances on nodes that the token may not read are left out.".to_owned());
+            notes.push("Instances that the token may not read are left out.".to_owned());
         }
 
         let answer = Timeline { entries, points, partial: !notes.is_empty(), notes };
@@ -265,13 +264,14 @@ impl Query for VanishedServices {
         let mut found = Found::new(self.drifting_index(state), Vec::new());
         let heads = state.timelines.heads();
         for head in heads.filter(|head| state.catalog.instances_of(&fold(&head.name)).next().is_none()) {
-            let recent = state.timelines.entries_of(&head.name).filter(|entry| self.since <= Some(entry.time));
-            let (readable, hidden): (Vec<&Arc<Entry>>, Vec<_>) =
-                recent.partition(|entry| may_read(&entry.node, &head.name, may));
+            let recent =
+                state.timelines.spelled_entries_of(&head.name).filter(|(_, entry)| self.since <= Some(entry.time));
+            let (readable, hidden): (Vec<_>, Vec<_>) =
+                recent.partition(|(service, entry)| may_read(&entry.node, service, may));
 
             found.filtered |= !hidden.is_empty();
-            if let Some(last) = readable.into_iter().max_by_key(|entry| entry.index) {
-                found.answer.push(VanishedService { name: head.name.clone(), last: shown(last, may) });
+            if let Some((name, last)) = readable.into_iter().max_by_key(|(_, entry)| entry.index) {
+                found.answer.push(VanishedService { name: name.to_owned(), last: shown(last, may) });
             }
         }
         Ok(found)

@@ -87,6 +87,12 @@ impl Table {
         under(&self.tracks, &[service]).flat_map(|track| &track.entries)
     }
 
+    /// The same with the name under which each instance was registered. ACLs tell its spellings apart.
+    pub(super) fn spelled_entries_of(&self, service: &str) -> impl Iterator<Item = (&str, &Entry)> + use<'_> {
+        let tracks = under(&self.tracks, &[service]);
+        tracks.flat_map(|track| track.entries.iter().map(|entry| (&*track.service, &**entry)))
+    }
+
     /// The latest time at which this service may have had an entry that was dropped.
     pub(super) fn dropped_until(&self, service: &str) -> Option<GoTime> {
         self.services.get(&key_of(&[service])).map_or(self.coverage.dropped_until, |head| head.dropped_until)

@@ -385,6 +385,17 @@ fn a_token_learns_nothing_about_other_nodes_and_services() {
 }
 
 #[test]
+fn another_spelling_of_the_name_gives_no_permission() {
+    let mut world = World::default();
+    world.register("n", "WEB", "web-1");
+
+    let query = ServiceTimeline { service_name: "web".into(), since: None };
+    let found = execute(&query, &world.state, &mut ReadSet::default(), &Narrow).unwrap();
+    assert!(found.filtered && found.answer.entries.is_empty());
+    assert_eq!(found.answer.points.last().unwrap().passing, 0);
+}
+
+#[test]
 fn outputs_are_short_and_have_no_credentials() {
     assert_eq!(
         check_output_for_records("HTTP GET http://me:p@ss@db:80/up?key=k: 503. Get \"https://db/a@b\": refused\n"),
