@@ -245,6 +245,8 @@ pub(super) fn shortened(text: &str, bytes_max: usize) -> String {
 /// after the check is gone.
 #[must_use]
 pub fn check_output_for_records(output: &str) -> String {
+    // Some encoders of JSON escape each slash.
+    let output = output.replace("\\/", "/");
     let mut shown = String::new();
     let mut rest = output.trim();
     while shown.len() <= OUTPUT_BYTES_MAX

@@ -402,5 +402,6 @@ fn outputs_are_short_and_have_no_credentials() {
         "HTTP GET http://<hidden>@db:80/up?<hidden>: 503. Get \"https://db/a@b\": refused"
     );
     assert_eq!(check_output_for_records("postgres://me:a/b@db/x"), "postgres://<hidden>@db/x");
+    assert_eq!(check_output_for_records(r#""pg:\/\/me:pw@db\/x?t=k""#), r#""pg://<hidden>@db/x?<hidden>""#);
     assert_eq!(check_output_for_records(&"é".repeat(300)), "é".repeat(256) + "…");
 }
