@@ -11,6 +11,9 @@ pub(super) fn describe(entry: &Entry) -> String {
         Event::Registered => format!("registered at {}{}", entry.address, author(entry)),
         Event::Address => format!("moved from {} to {}", entry.previous_address, entry.address),
         Event::Status => entry.check.as_ref().map(|check| status(entry.cause, check)).unwrap_or_default(),
+        Event::Flapping if entry.has_folded_moves() => {
+            format!("moved {} times, last to {}", entry.count, entry.address)
+        }
         Event::Flapping => {
             let what = match entry.cause {
                 Cause::Node => "its node".to_owned(),

@@ -3,16 +3,18 @@
 //! Invariants: only entries with the same subject are folded, so flapping hides no other change. Only a crash loop
 //! takes the results of checks along. A removal that no registration has followed is never folded.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use wire::duration::GoDuration;
 
 use super::{Cause, Entry, Event, Status};
+use crate::Index;
 
 /// An instance flaps from its third failure on, if no two changes are further apart than the gap.
 const FLAP_CHANGES: usize = 5;
 const FLAP_GAP: GoDuration = GoDuration::from_secs(600);
-/// A longer failure is an outage, and an instance that runs for longer is in no crash loop.
+/// A longer failure or absence is an outage, and an instance that runs for longer is in no crash loop.
 const BRIEF: GoDuration = GoDuration::from_secs(60);
 
 /// What an entry is about.
@@ -26,6 +28,7 @@ enum Subject<'a> {
 fn subject(entry: &Entry) -> Subject<'_> {
     match (entry.event, entry.cause, &entry.check) {
         (Event::Address, ..) => Subject::Address,
+        _ if entry.has_folded_moves() => Subject::Address,
         (Event::Status | Event::Flapping, Cause::Check | Cause::Node | Cause::Maintenance, Some(check)) => {
             Subject::Check(&check.check_id)
         }
@@ -43,7 +46,7 @@ fn is_failure(entry: &Entry) -> bool {
 
 /// Folds the last entry with those before it, if its subject flaps.
 pub(super) fn fold_latest(entries: &mut Vec<Arc<Entry>>) {
-    let Some(last) = entries.last().filter(|last| matches!(last.event, Event::Status | Event::Registered)) else {
+    let Some(last) = entries.last().filter(|last| last.event != Event::Removed) else {
         return;
     };
     let is_restart = last.event == Event::Registered;
@@ -53,13 +56,12 @@ pub(super) fn fold_latest(entries: &mut Vec<Arc<Entry>>) {
 
     let is_close = |pair: &&[usize]| {
         let [earlier, later] = [pair[0], pair[1]].map(|at| &entries[at]);
-        let must_be_brief =
-            if is_restart { earlier.status.is_some() } else { earlier.status == Some(Status::Critical) };
+        let must_be_brief = is_restart || earlier.status == Some(Status::Critical);
         later.start().1.since(&earlier.time) <= if must_be_brief { BRIEF } else { FLAP_GAP }
     };
     let run = &same[same.len() - 1 - same.windows(2).rev().take_while(is_close).count()..];
 
-    // The first registration and the first success are not part of it.
+    // The first registration, success or move is not part of it.
     let run = if is_failure(&entries[run[0]]) { run } else { &run[1..] };
     if run.len() >= FLAP_CHANGES || run.len() > 1 && entries[run[0]].event == Event::Flapping {
         let span = entries[run[0]].start().0..last.index;
@@ -85,6 +87,28 @@ pub(super) fn fold_oldest(entries: &mut Vec<Arc<Entry>>) -> bool {
     let pair = pairs.max_by_key(|[first, _]| changes(*first));
 
     pair.inspect(|pair| fold(entries, pair)).is_some()
+}
+
+/// Whether a check that was not folded kept the instance critical just before this index. `entries` are all its own.
+pub(super) fn is_down_before(entries: &[&Entry], index: Index) -> bool {
+    let mut begun: Vec<_> = entries.iter().filter(|entry| entry.start().0 < index).collect();
+    begun.sort_by_key(|entry| entry.start().0);
+
+    let mut failing = BTreeSet::new();
+    for entry in begun {
+        let is_folded = entry.event == Event::Flapping;
+        if !is_folded && entry.status != Some(Status::Critical) {
+            failing.clear();
+        }
+
+        let Some(check) = &entry.check else { continue };
+        if !is_folded && check.status == Some(Status::Critical) {
+            failing.insert(&check.check_id);
+        } else {
+            failing.remove(&check.check_id);
+        }
+    }
+    !failing.is_empty()
 }
 
 /// Replaces the entries at these ascending positions with one, in the place of the last.

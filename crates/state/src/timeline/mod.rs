@@ -70,7 +70,7 @@ pub enum Event {
     #[default]
     Status,
     Address,
-    /// Several changes of one check, or several removals and registrations, folded into one entry.
+    /// Several changes of one check or of the address, or removals and registrations, folded into one entry.
     Flapping,
     Removed,
 }
@@ -167,6 +167,10 @@ pub struct Entry {
 }
 
 impl Entry {
+    fn has_folded_moves(&self) -> bool {
+        self.event == Event::Flapping && !self.previous_address.is_empty()
+    }
+
     /// The index and the time of its first change.
     fn start(&self) -> (Index, GoTime) {
         (self.first_index.unwrap_or(self.index), self.first_time.unwrap_or(self.time))

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use wire::time::GoTime;
 
 use super::describe::describe;
+use super::folding::is_down_before;
 use super::record::View;
 use super::{Entry, Event, Status};
 use crate::catalog::{fold, index, may_read};
@@ -84,21 +85,20 @@ impl Census {
 
     /// Returns the points, oldest first.
     fn undo(&mut self, entries: &[Entry]) -> Vec<Point> {
-        let mut folded: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for entry in entries.iter().filter(|entry| entry.event == Event::Flapping) {
-            folded.entry((&entry.node, &entry.service_id)).or_default().push((entry.start().0, entry.index));
+        let mut by_instance: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for entry in entries {
+            by_instance.entry((&entry.node, &entry.service_id)).or_default().push(entry);
         }
 
         let mut steps = Vec::new();
         for entry in entries {
             let (index, time) = entry.start();
-            let mut spans = folded.get(&(&entry.node, &entry.service_id)).into_iter().flatten();
-            let is_within = spans.any(|(first, last)| *first < index && index < *last);
-            let before = if is_within { Some(Phase::Flapping) } else { entry.previous_status.map(Phase::Steady) };
+            let own = &by_instance[&(&entry.node, &entry.service_id)];
+            let before = folded_phase(own, index).or(entry.previous_status.map(Phase::Steady));
 
             steps.push((index, time, entry, before));
-            if entry.event == Event::Flapping {
-                steps.push((entry.index, entry.time, entry, Some(Phase::Flapping)));
+            if hides_status(entry) {
+                steps.push((entry.index, entry.time, entry, folded_phase(own, entry.index)));
             }
         }
         steps.sort_by_key(|(index, ..)| *index);
@@ -114,6 +114,16 @@ impl Census {
         points.reverse();
         points
     }
+}
+
+fn hides_status(entry: &Entry) -> bool {
+    entry.event == Event::Flapping && !entry.has_folded_moves()
+}
+
+/// The phase of an instance just before this index, if its changes were being folded then.
+fn folded_phase(own: &[&Entry], index: Index) -> Option<Phase> {
+    let is_within = own.iter().any(|entry| hides_status(entry) && entry.start().0 < index && index <= entry.index);
+    is_within.then(|| if is_down_before(own, index) { Phase::Steady(Status::Critical) } else { Phase::Flapping })
 }
 
 fn shown(entry: &Entry, may: &dyn Authorizer) -> Entry {

@@ -226,6 +226,45 @@ fn an_outage_and_a_deployment_are_not_folded() {
 }
 
 #[test]
+fn an_absence_ends_a_crash_loop() {
+    let mut world = with_web();
+    for pause in [0, 0, 0, 0, 90, 0] {
+        world.remove(json!({"Node": "n", "ServiceID": "web-1"}), Cause::Deregistration);
+        world.now += pause;
+        world.register("n", "web", "web-1");
+    }
+
+    let events = Vec::from_iter(world.timeline("web").entries.into_iter().map(|entry| entry.event));
+    assert_eq!(events[1..4], [Event::Flapping, Event::Removed, Event::Registered]);
+}
+
+#[test]
+fn an_instance_that_flaps_is_critical_while_its_node_is_down() {
+    let mut world = with_web();
+    world.flap(3, 0);
+    world.check("serfHealth", "", "critical", "gone");
+    world.check("serfHealth", "", "passing", "alive");
+    world.flap(1, 0);
+
+    let points = world.timeline("web").points;
+    let phases = Vec::from_iter(points.iter().map(|point| [point.flapping, point.critical]));
+    assert_eq!(phases[2..], [[1, 0], [0, 1], [1, 0], [0, 0]]);
+}
+
+#[test]
+fn moves_back_and_forth_push_out_nothing() {
+    let mut world = with_web();
+    world.flap(1, 0);
+    for turn in 0..50 {
+        world.run(Command::Register(decode(json!({"Node": "n", "Address": format!("10.0.1.{}", turn % 2)}))));
+    }
+
+    let Timeline { entries, points, partial, .. } = world.timeline("web");
+    assert_eq!(entries[4].description, "moved 49 times, last to 10.0.1.1:80");
+    assert!(!partial && points.iter().all(|point| point.flapping == 0));
+}
+
+#[test]
 fn an_agent_reports_a_gap_only_for_its_own_services() {
     let mut world = with_web();
     world.register("m", "db", "db-1");
