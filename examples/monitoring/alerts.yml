@@ -7,9 +7,14 @@ groups:
         for: 1m
         annotations:
           summary: The agent at {{ $labels.instance }} is down, or cannot be scraped.
-      # DNS also returns instances with a warning.
+      # DNS also returns instances with a warning. The second part keeps the alert up while no leader counts them.
       - alert: NoHealthyInstance
-        expr: sum by (job, service) (consul_curule_catalog_instances{status!="critical"}) == 0
+        expr: |
+          sum by (job, service) (consul_curule_catalog_instances{status!="critical"}) == 0
+          or (
+            max by (job, service) (ALERTS{alertname="NoHealthyInstance"})
+            and on (job) up unless on (job) consul_curule_catalog_services_left_out
+          )
         for: 1m
         annotations:
           summary: All instances of {{ $labels.service }} are critical. See catalog history.

@@ -193,12 +193,16 @@ fn every_panel_has_data_and_failures_raise_alerts() {
         prometheus.has_data(r#"ALERTS{alertname="BackupOverdue"}"#)
     });
 
+    servers[0].1.put_json("/v1/catalog/register", &body).status(200);
+    wait_until("the service is down again", || prometheus.has_data(no_instance));
+
     // Only a follower is left, and it must raise the alarm.
     servers.remove(leading(&servers));
     servers.pop();
     for alert in ["AgentDown", "ClusterUnhealthy", "NoLeader"] {
         wait_until(alert, || prometheus.has_data(&format!("ALERTS{{alertname={alert:?}}}")));
     }
+    assert!(prometheus.has_data(no_instance), "the alert has ended with the leader");
     becomes_positive(
         &servers[0].1,
         &["consul_raft_transition_heartbeat_timeout", "consul_raft_rpc_appendEntries_count"],
