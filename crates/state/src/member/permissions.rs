@@ -128,6 +128,9 @@ impl State {
         let ran = ran.filter(|name| is_lost(Resource::Service(name)));
         lost.extend(ran.map(|name| format!("{} is off and ran the service {name:?}", member.name)));
 
+        let locks = self.session.locks_of_node(&member.name).filter(|key| is_lost(Resource::Key(key)));
+        lost.extend(locks.map(|key| format!("{} holds the lock {:?}", member.name, key.to_string())));
+
         if self.session.of_node(&member.name).next().is_some() && is_lost(Resource::Session(&member.name)) {
             lost.insert(format!("{} has sessions", member.name));
         }
@@ -175,7 +178,7 @@ impl PermissionChange {
         }
     }
 
-    /// Describes the services and sessions that would lose their permission. The use of keys is not recorded anywhere.
+    /// Describes the services, sessions and locks that would lose their permission. Other use of keys is not recorded anywhere.
     pub fn harm(&self, state: &State) -> Result<Vec<String>, Error> {
         if self.remove_services.is_empty() && self.remove_policies.is_empty() {
             return Ok(Vec::new());

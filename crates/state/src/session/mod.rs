@@ -126,6 +126,11 @@ impl Table {
         self.listed(self.by_node.get(&fold(node)))
     }
 
+    /// The keys that this node's sessions hold.
+    pub(crate) fn locks_of_node(&self, node: &str) -> impl Iterator<Item = &Key> {
+        self.of_node(node).filter_map(|session| self.locks.get(&fold(&session.id))).flatten()
+    }
+
     fn listed<'a>(&'a self, ids: Option<&'a OrdSet<Arc<str>>>) -> impl Iterator<Item = &'a Arc<Session>> {
         ids.into_iter().flatten().filter_map(|id| self.get(id, Case::Exact))
     }

@@ -90,9 +90,10 @@ fn a_wrong_change_of_permissions_names_its_fault() {
 }
 
 #[test]
-fn a_removal_names_the_services_that_need_the_permission() {
+fn a_removal_names_the_services_and_locks_that_need_the_permission() {
     let mut state = founded();
-    let rules = r#"service "db" { policy = "write" } service "old" { policy = "write" }"#.into();
+    let rules =
+        r#"service "db" { policy = "write" } service "old" { policy = "write" } key "a" { policy = "write" }"#.into();
     let policies = vec![Policy { id: uuid(9, 9), name: "data".into(), rules, ..Policy::default() }];
     state.commit(Command::Acl(AclCommand::PolicySet(PolicyBatchSet { policies }))).unwrap();
 
@@ -108,6 +109,12 @@ fn a_removal_names_the_services_that_need_the_permission() {
 
     assert_eq!(state.harm_of_removing(services(&names)), [r#"c1 runs the service "web""#]);
     assert_eq!(state.harm_of_removing(policy("data")), [r#"c1 runs the service "db""#]);
+
+    let session = json!({"Op": "create", "Session": {"ID": uuid(8, 8), "Node": "c1", "NodeChecks": []}});
+    let lock = json!({"Op": "lock", "DirEnt": {"Key": "a", "Session": uuid(8, 8)}});
+    state.commit(Command::Session(serde_json::from_value(session).unwrap())).unwrap();
+    state.commit(Command::Kvs(serde_json::from_value(lock).unwrap())).unwrap();
+    assert_eq!(state.harm_of_removing(policy("data"))[0], r#"c1 holds the lock "a""#);
 }
 
 #[test]
