@@ -110,6 +110,16 @@ fn change(
             .io
             .complain("The cluster cannot see who reads keys. Programs that need a removed policy now get 403.");
     }
+
+    if let [Holder { node, group, .. }] = &after[..]
+        && selection.group.is_empty()
+        && !group.is_empty()
+        && !add.is_empty()
+    {
+        invocation.io.complain(format_args!(
+            "Warning: a new host that takes the name {node} gets only its group's permissions. To add these, use -group={group}."
+        ));
+    }
     Ok(after)
 }
 

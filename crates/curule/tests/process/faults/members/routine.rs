@@ -139,10 +139,16 @@ fn a_group_loses_no_permission_silently() {
     let invite = ["cluster", "invite", "-token", &founder.token, "-group=web"];
     assert!(founder.host.as_owner(&invite).1.contains(r#"lack the service "web""#));
 
+    let add = ["cluster", "permissions", "-token", &founder.token, "-add-service=api", "c1"];
+    assert!(founder.host.as_owner(&add).1.contains("gets only its group's permissions"));
+
     client.end(Signal::SIGTERM);
     wait_until("it has left the catalog", || founder.status_of_check(host.name, "serfHealth").is_none());
     let removal = founder.order(&["cluster", "permissions", "-group=web", "-remove-service=web"]);
     assert_refused(removal, r#"c1 is off and ran the service "web""#);
+
+    Host::new("c1").set_up("join", &["-wait=1m", &founder.invite(&["-group=web", "-service=web"])]).unwrap();
+    founder.host.home.logged("the host lacks permissions that its name had");
 }
 
 #[test]
