@@ -14,7 +14,7 @@ use config::Runtime;
 use net::blocking::DATA_DIRECTORY;
 use state::member::Ticket;
 
-use super::place::failed;
+use super::place::{failed, hand_over};
 use super::{CONNECT_WAIT, RETRY, host, read_invitation};
 use crate::node_id;
 
@@ -98,5 +98,9 @@ fn set_aside(data_dir: &Path) -> Result<(), String> {
         }
         fs::rename(data_dir.join(name), &target).map_err(|error| failed("rename", &target, &error))?;
     }
+
+    // Root may run `join`.
+    let owner = fs::metadata(data_dir).map_err(|error| failed("open", data_dir, &error))?;
+    hand_over(&aside, &owner).map_err(|error| failed("chown", &aside, &error))?;
     platform::files::sync(data_dir).map_err(|error| failed("sync", data_dir, &error))
 }

@@ -68,10 +68,10 @@ fn join(invocation: &mut Invocation<'_>, ticket: &Ticket) -> Result<(), JoinErro
     let is_used = grant.invitation == key_id(&ticket.id);
     if is_used && grant.may_be_forgotten {
         place.files().write_invitation(ticket)?;
-        // A copy that repeats this command must still notice at its start that it is one.
-        if place.files().machine().is_none() {
-            place.files().write_machine(&this_machine(&place.runtime))?;
-        }
+    }
+    // A copy that repeats this command must still notice at its start that it is one.
+    if !grant.is_server && place.files().machine().is_none() {
+        place.files().write_machine(&this_machine(&place.runtime))?;
     }
     if grant.may_be_forgotten && !place.has_file_with_name() {
         place.leave_name_to_host();

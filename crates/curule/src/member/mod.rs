@@ -91,7 +91,7 @@ pub(crate) async fn open(runtime: &Runtime, node_id: &str, tls: Members) -> Resu
         (None, None) => return Err(lacks_identity(&host.files.dir)),
     };
 
-    if host.invitation.is_some() {
+    if !stored.grant.is_server {
         let files = host.files.clone();
         let machine = copied::this_machine(runtime);
         if let Err(error) = DATA_DIRECTORY.run(move || files.write_machine(&machine)).await {

@@ -335,7 +335,7 @@ fn absolute(path: &str) -> Result<PathBuf, String> {
 }
 
 /// Only root may give files away. For any other user, the agent runs as that user.
-fn hand_over(path: &Path, owner: &fs::Metadata) -> io::Result<()> {
+pub(super) fn hand_over(path: &Path, owner: &fs::Metadata) -> io::Result<()> {
     let Some(own) = fs::symlink_metadata(path).ok().filter(|own| !own.is_symlink()) else { return Ok(()) };
     if own.is_dir() {
         fs::read_dir(path)?.try_for_each(|entry| hand_over(&entry?.path(), owner))?;

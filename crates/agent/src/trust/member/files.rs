@@ -29,7 +29,7 @@ pub struct Stored {
     pub expelled: bool,
 }
 
-/// Where an identity was last used. Only a host that holds an invitation stores it.
+/// Where an identity was last used.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Machine {
@@ -82,9 +82,9 @@ impl Files {
         self.write(MACHINE, &serde_json::to_vec_pretty(machine).map_err(|error| error.to_string())?)
     }
 
-    /// Removes another host's key and grant. The grant goes last, so that an interrupted call is repeated.
+    /// Removes another host's identity. The key goes first, so that an interrupted call is repeated.
     pub fn remove_copied(&self) -> Result<(), String> {
-        for path in [KEY, GRANT].map(|name| self.dir.join(name)).iter().filter(|path| path.exists()) {
+        for path in [KEY, GRANT, MACHINE].map(|name| self.dir.join(name)).iter().filter(|path| path.exists()) {
             fs::remove_file(path).map_err(|error| format!("remove {}: {}", path.display(), go::reason(&error)))?;
         }
         Ok(())

@@ -176,6 +176,7 @@ fn a_copy_that_repeats_the_join_needs_an_invitation_that_admits_it() {
     let used = founder.invite(&["-group=web", "-uses=1"]);
     let [original, copy] = ["web-1", "web-2"].map(Host::new);
     original.set_up("join", &[&used]).unwrap();
+    assert!(original.home.data_dir().join("identity/machine.json").exists());
 
     let dir = copy.home.data_dir();
     assert_eq!(exit_of(Command::new("cp").arg("-aT").arg(original.home.data_dir()).arg(&dir)).0, 0);
@@ -187,6 +188,8 @@ fn a_copy_that_repeats_the_join_needs_an_invitation_that_admits_it() {
 
     copy.set_up("join", &[&founder.invite(&["-group=web"])]).unwrap();
     assert!(["web-1", "web-2"].iter().all(|name| founder.member(&founder.agent, name).is_some()));
+    let machine = fs::read_to_string(dir.join("identity/machine.json")).unwrap();
+    assert!(!machine.contains("another"), "its agent would take it for a copy again");
 }
 
 #[test]
