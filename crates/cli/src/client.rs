@@ -384,6 +384,8 @@ pub fn index(headers: &HeaderMap) -> u64 {
 pub enum Failure {
     /// There was no response.
     Transport(String),
+    /// The agent's certificate was refused.
+    Untrusted(String),
     Status {
         code: u16,
         body: String,
@@ -396,17 +398,23 @@ impl Failure {
     /// Whether a retry may help: after a network error or a server error.
     pub fn is_passing(&self) -> bool {
         match self {
-            Failure::Transport(_) => true,
+            Failure::Transport(_) | Failure::Untrusted(_) => true,
             Failure::Status { code, .. } => *code == 500,
             Failure::Answer(_) => false,
         }
     }
 }
 
+impl From<String> for Failure {
+    fn from(text: String) -> Self {
+        Failure::Transport(text)
+    }
+}
+
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Failure::Transport(text) | Failure::Answer(text) => f.write_str(text),
+            Failure::Transport(text) | Failure::Untrusted(text) | Failure::Answer(text) => f.write_str(text),
             Failure::Status { code, body } => write!(f, "Unexpected response code: {code} ({body})"),
         }
     }
@@ -534,7 +542,10 @@ impl Client {
                 let built = client.build(method.clone(), &path, request.content_type, body);
                 let built = built.map_err(|error| Failure::Transport(format!("{subject}: {error}")))?;
                 let exchanged = client.exchange(built).await;
-                let (response, sender) = exchanged.map_err(|text| Failure::Transport(format!("{subject}: {text}")))?;
+                let (response, sender) = exchanged.map_err(|failure| match failure {
+                    Failure::Untrusted(text) => Failure::Untrusted(format!("{subject}: {text}")),
+                    other => Failure::Transport(format!("{subject}: {other}")),
+                })?;
                 let may_be_owner = request.is_for_owner && can_repeat && client.settings.token.is_none();
                 if may_be_owner && let Some(client) = self.for_owner(response.headers()) {
                     owner = Some(client);
@@ -579,7 +590,7 @@ impl Client {
     async fn exchange(
         &self,
         request: http::Request<RequestBody>,
-    ) -> Result<(http::Response<Incoming>, Sender), String> {
+    ) -> Result<(http::Response<Incoming>, Sender), Failure> {
         let mut idle = self.idle.lock().await.take();
         if let Some(sender) = &mut idle
             && sender.ready().await.is_err()
@@ -599,7 +610,7 @@ impl Client {
                     let response = sender.send_request(request).await.map_err(|error| connection_text(&error))?;
                     Ok((response, sender))
                 }
-                None => Err(connection_text(&failed.into_error())),
+                None => Err(connection_text(&failed.into_error()).into()),
             },
         }
     }
@@ -674,7 +685,7 @@ impl Client {
         self.proxy.as_ref().filter(|proxy| !self.settings.encrypted && proxy.takes_requests())
     }
 
-    async fn connect(&self) -> Result<Sender, String> {
+    async fn connect(&self) -> Result<Sender, Failure> {
         let stream = match &self.settings.target {
             Target::Within(Connector(open)) => return begin_http(open()).await,
             Target::Unix(path) => dial::unix(path).await.map_err(|error| error.to_string())?,
@@ -688,7 +699,9 @@ impl Client {
                     Some(proxy) => {
                         let tunnels_to = self.asks_proxy().is_none().then_some(address.as_str());
                         let connected = tokio::time::timeout(CONNECT_TIME_MAX, proxy.reach(tunnels_to)).await;
-                        connected.map_err(|_| "proxyconnect tcp: i/o timeout")?.map_err(|error| error.to_string())?
+                        connected
+                            .map_err(|_| "proxyconnect tcp: i/o timeout".to_owned())?
+                            .map_err(|error| error.to_string())?
                     }
                 }
             }
@@ -699,9 +712,10 @@ impl Client {
                 let host = dial::split_host_port(self.host()).map_or(self.host(), |(host, _)| host);
                 tls.connect(stream, host, Some(HANDSHAKE_TIME_MAX)).await.map_err(|error| match error {
                     tls::TlsError::NotTls { http: true } => {
-                        "http: server gave HTTP response to HTTPS client".to_owned()
+                        Failure::Transport("http: server gave HTTP response to HTTPS client".to_owned())
                     }
-                    other => other.to_string(),
+                    tls::TlsError::Verification(_) => Failure::Untrusted(error.to_string()),
+                    other => Failure::Transport(other.to_string()),
                 })?
             }
         };
@@ -709,7 +723,7 @@ impl Client {
     }
 }
 
-async fn begin_http(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> Result<Sender, String> {
+async fn begin_http(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> Result<Sender, Failure> {
     let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|error| connection_text(&error))?;
     tokio::spawn(connection);
     Ok(sender)

@@ -112,7 +112,7 @@ impl Reader {
         let asked = tokio::time::timeout(REQUEST_TIME_MAX, self.client.ask(request)).await;
         let answer = match asked.map_err(|_| Failure::Transport("the agent did not respond in time".to_owned()))? {
             Ok(answer) => answer,
-            Err(failure @ Failure::Transport(_)) => return Err(failure),
+            Err(failure @ (Failure::Transport(_) | Failure::Untrusted(_))) => return Err(failure),
             Err(Failure::Status { body, .. }) if SWITCHED_OFF.iter().any(|text| body.contains(text)) => {
                 return Ok(T::default());
             }

@@ -138,7 +138,7 @@ impl<'a> Presence<'a> {
         let is_final = match &failure {
             Failure::Status { code: 403 | 500, .. } => has_leader,
             Failure::Status { code, .. } => (400..429).contains(code),
-            Failure::Transport(_) | Failure::Answer(_) => false,
+            Failure::Transport(_) | Failure::Untrusted(_) | Failure::Answer(_) => false,
         };
         if is_final {
             return Err(format!("Error registering service {}: {failure}", go::quote(self.service.name())));
@@ -396,7 +396,7 @@ impl<'a> Presence<'a> {
     /// Reports the start and the end of a series of failures.
     fn note(&mut self, result: Result<(), Failure>) {
         // The connection may have failed because of a certificate that has been renewed since.
-        if matches!(result, Err(Failure::Transport(_)))
+        if matches!(result, Err(Failure::Transport(_) | Failure::Untrusted(_)))
             && let Some(renewed) = self.client.with_renewed_certificates()
         {
             self.client = renewed;

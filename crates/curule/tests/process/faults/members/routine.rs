@@ -251,6 +251,8 @@ fn the_ca_file_for_https_outlives_renewals_and_rotations() {
     assert!(!old.contains(&founder.token) && !old.contains("PRIVATE"), "{old}");
     wait_until("HTTPS works", || works_with(&old));
     assert!(!works_with(&format!("{old}\nunset CONSUL_CACERT")), "the certificate is verified");
+    let untrusted = format!("{old}\nunset CONSUL_CACERT\n\"$0\" cluster status || test $? = 1\nexit");
+    assert!(works_with(&untrusted), "trying again does not help");
 
     founder.order(&["cluster", "rotate"]).unwrap();
     let new = script();
