@@ -17,14 +17,18 @@ const IN_CI: [&str; 3] = ["--seeds=19,21,121", "--seconds=90", "--parallel=3"];
 const EACH_KIND: [&str; 2] = ["--each", "--parallel=5"];
 
 pub(crate) fn fixed_seeds() -> Result<Vec<Job>> {
-    let needs = find_needs();
-    let job = |name, options, seconds| Job::commands(name, [storm(options)]).costing(Load::Exclusive, seconds);
-
     Ok(vec![
         python::unit_tests("storm: its checks reject wrong histories", "tests/storm"),
-        job("storm: clusters keep their guarantees under faults, and recover", &IN_CI[..], 180).needing(&needs),
-        job("storm: doctor names each kind of fault", &EACH_KIND[..], 550).needing(&needs),
+        job("storm: clusters keep their guarantees under faults, and recover", &IN_CI, 180),
     ])
+}
+
+pub(crate) fn each_kind() -> Result<Vec<Job>> {
+    Ok(vec![job("storm: doctor names each kind of fault", &EACH_KIND, 550)])
+}
+
+fn job(name: &str, options: &[&str], seconds: u32) -> Job {
+    Job::commands(name, [storm(options)]).costing(Load::Exclusive, seconds).needing(&find_needs())
 }
 
 /// Passes the options on. Builds the binary only if the runs need it.

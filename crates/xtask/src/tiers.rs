@@ -65,11 +65,12 @@ pub(crate) fn nightly(filter: &str) -> Result<()> {
     report.allows_skips = false;
     let programs = report.prepare("building the tests", rust_tests::build)?;
 
-    let suites: [Suite<'_>; 7] = [
+    let suites: [Suite<'_>; 8] = [
         &|| rust_tests::of_tier(&programs, Tier::Nightly),
         &twin::beside_consul,
         &everyday::beside_consul,
         &|| moving::from(moving::ORACLE, ""),
+        &storm::each_kind,
         &nightly::new_seeds,
         &nightly::soak,
         &nightly::other_builds,
