@@ -2,6 +2,7 @@
 
 import shutil
 import time
+from collections.abc import Callable
 from functools import partial
 
 from counts import Count, Counts
@@ -195,7 +196,7 @@ def restart_in_an_outage(site: Site, counts: Counts) -> None:
     drill.finish()
 
 
-RUNBOOKS = {
+RUNBOOKS: dict[str, Callable[[Site, Counts], None]] = {
     "power-loss": power_loss,
     "compose": partial(compose_down_and_up, False),
     "compose-with-new-names": partial(compose_down_and_up, True),
