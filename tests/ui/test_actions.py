@@ -22,7 +22,7 @@ class Actions(Tests):
         self.button("Deregister…").click()
         self.confirm("Deregister")
         self.reported("api-1 is deregistered.")
-        expect(self.view.get_by_text("No agent has registered this service")).to_be_visible()
+        expect(self.view.get_by_text("The last one was removed")).to_contain_text("deregistered through agent")
         self.assertNotIn("api-1", self.agent.call("GET", "/v1/agent/services"))
 
     def test_nodes_are_maintained_and_deregistered(self) -> None:

@@ -86,7 +86,7 @@ class Views(Tests):
         expect(left_out.get_by_text('Left out: check "shop check" is critical')).to_be_visible()
         # Its checks are open, with the time of the last change.
         expect(left_out.get_by_text("made by a test")).to_be_visible()
-        expect(left_out.get_by_text("changed").first).to_be_visible()
+        expect(left_out.get_by_text("became critical")).to_be_visible()
         returned = self.page.locator('[data-instance="shop-1"]')
         expect(returned.get_by_text("Returned: all its checks pass")).to_be_visible()
         returned.get_by_role("button", name="Details of shop-1").click()
