@@ -51,6 +51,21 @@ fn restarted_majority_goes_on_only_if_it_has_served_beside_the_stray() {
 }
 
 #[test]
+fn restarted_survivor_goes_on_if_it_has_served_beside_the_majority() {
+    let (mut pool, ids) = forked();
+    pool.cut.clear();
+    pool.pass(3000);
+
+    // It meets the majority before its first election.
+    restart(&mut pool, ids[2]);
+    pool.replica(ids[2]).histories = Histories::new(true, pool.now);
+    pool.pass(8000);
+
+    assert_eq!(pool.leaders().len(), 2);
+    assert_ne!(pool.replica(ids[2]).identity().side, Side::Out);
+}
+
+#[test]
 fn first_write_of_a_term_is_kept_beside_a_stray_with_the_same_term() {
     let (mut pool, ids) = Pool::started(&THREE);
     pool.cut.insert(number_of(ids[0]));

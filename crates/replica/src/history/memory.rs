@@ -14,7 +14,7 @@ const STRAYS_MAX: usize = 8;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Memory {
-    /// The IDs of the histories with fewer voters beside which this one has served, oldest first.
+    /// The IDs of the histories beside which this one has served, oldest first.
     strays: Vec<u64>,
     /// Only on the disk, while the files of this history are set aside.
     pub(crate) destination: Option<Destination>,
@@ -163,14 +163,12 @@ impl Replica {
         }
     }
 
-    /// Otherwise a restart of the majority would hand the cluster to a stray server.
+    /// Two histories that have both served wait for an order. A restart must not hand the cluster to the other one.
     pub(super) fn remember_strays(&mut self, own: &Account) {
         let mut memory = own.configuration.memory.clone();
 
         for (_, rival) in self.histories.rivals().filter(|(_, rival)| own.hello.serves && rival.has_served) {
-            if rival.account.configuration.voters() < own.configuration.voters() {
-                memory.note_stray(rival.account.configuration.cluster);
-            }
+            memory.note_stray(rival.account.configuration.cluster);
         }
         if memory != own.configuration.memory {
             self.node.mut_store().configuration.memory = memory;
