@@ -178,4 +178,11 @@ fn log_change(before: &Selection, now: &Selection) {
     if now.is_home && !before.is_home {
         tracing::info!(target: "agent", "this agent stays: its history has a leader beside the other");
     }
+    if now.is_home && now.servers.is_empty() && !before.servers.is_empty() {
+        tracing::warn!(
+            target: "agent",
+            "the servers of this agent's history have failed. It waits 5 minutes before it uses the other history; \
+             `curule force-leave` of one of them ends that"
+        );
+    }
 }

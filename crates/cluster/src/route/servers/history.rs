@@ -3,7 +3,7 @@
 //! 1. The agent is pinned to one history, while a live server has it, with or without a leader.
 //! 2. Otherwise it takes the history with the most live servers, and prefers its own cluster.
 //! 3. Beside another history, it pings its own. It leaves if no server accepts a connection, or if the operator has
-//!    ordered a join and none has a leader. If one has a leader, the agent comes back to it after a short outage.
+//!    ordered a join and none has a leader. If one has had a leader, the agent waits for it during a short outage.
 //! 4. An agent that has had several servers waits for them, before it uses an empty one that leads alone.
 //!
 //! Not here: the same check on a new connection, before gossip can tell (`strays.rs`).
@@ -21,7 +21,7 @@ use super::Reply;
 
 /// A restarted agent may hear of another history first. For this long, it returns to the one that it has saved.
 const STARTING: Duration = Duration::from_secs(10);
-/// For this long, an agent returns to a history that has served beside another, and refuses an empty stand-in.
+/// For this long, an agent waits for a history that has served beside another, and refuses an empty stand-in.
 const OUTAGE_MAX: Duration = Duration::from_mins(5);
 /// Longer than an election.
 pub const ELECTION_MAX: Duration = Duration::from_secs(8);
@@ -56,10 +56,19 @@ pub struct Selection {
     pub servers: Vec<Candidate>,
     /// The live servers have more than one history.
     pub is_divided: bool,
-    /// The agent will come back to this history after a short outage.
+    /// The agent waits for this history during a short outage.
     pub is_home: bool,
     /// An empty server is not used yet.
     pub refuses_stand_in: bool,
+}
+
+/// A history that has served beside another. A write to the other one would be discarded by the operator's order.
+#[derive(Debug, Clone, Copy)]
+struct Home {
+    history: u64,
+    /// If it has fewer, the operator has removed one, or has ordered it to another history.
+    servers: usize,
+    until: Duration,
 }
 
 #[derive(Debug, Default)]
@@ -68,8 +77,7 @@ pub(super) struct Selector {
     candidates: Vec<Candidate>,
     /// The history from before the start, and until when it is preferred.
     saved: Option<(u64, Duration)>,
-    /// The history that has served beside another, and until when it is preferred.
-    home: Option<(u64, Duration)>,
+    home: Option<Home>,
     /// The servers in use that accept no connection.
     stopped: BTreeSet<SocketAddr>,
     /// When the operator has ordered a join. A pong with a leader ends that.
@@ -94,6 +102,7 @@ impl Selector {
     pub(super) fn obey_join(&mut self, now: Duration) {
         self.selection.pin.voters = 0;
         self.ordered_at = Some(now);
+        self.home.take_if(|_| self.selection.servers.is_empty());
     }
 
     pub(super) fn take_reply(&mut self, server: SocketAddr, reply: Reply, now: Duration) {
@@ -107,7 +116,11 @@ impl Selector {
             Reply::Pong { leader } => {
                 self.stopped.remove(&server);
                 if leader.is_some() {
-                    self.home = pin.history.map(|history| (history, now + OUTAGE_MAX));
+                    self.home = pin.history.map(|history| Home {
+                        history,
+                        servers: self.size_of(history),
+                        until: now + OUTAGE_MAX,
+                    });
                     self.ordered_at = None;
                 }
             }
@@ -118,12 +131,14 @@ impl Selector {
     /// Call it after each input, and every few seconds.
     pub(super) fn select(&mut self, now: Duration) {
         self.saved.take_if(|(_, until)| *until < now);
-        let is_known = |history| self.candidates.iter().any(|server| server.history == Some(history));
-        self.home.take_if(|(history, until)| *until < now || !is_known(*history));
+        self.home = self.home.filter(|home| now <= home.until && self.size_of(home.history) >= home.servers);
 
         let abandoned = self.selection.pin.history.filter(|_| self.is_abandoned(now));
         let mut live: Vec<_> = self.candidates.iter().filter(|server| server.is_live).cloned().collect();
         let refuses_stand_in = self.refuse_stand_ins(&mut live, now);
+        if self.home.is_some_and(|home| live.iter().all(|server| server.history != Some(home.history))) {
+            live.clear();
+        }
         let histories: BTreeSet<_> = live.iter().filter_map(|server| server.history).collect();
 
         let mut pin = self.selection.pin;
@@ -133,7 +148,7 @@ impl Selector {
             live.retain(|it| it.history == Some(history) || histories.len() == 1 && !is_foreign(it));
 
             pin.history = Some(history);
-            pin.voters = self.candidates.iter().filter(|server| server.history == pin.history).count();
+            pin.voters = self.size_of(history);
         }
         let clusters = live.iter().filter_map(|server| server.cluster);
         pin.cluster = clusters.max_by_key(|&id| (Some(id) == pin.cluster, id)).or(pin.cluster);
@@ -147,10 +162,15 @@ impl Selector {
             self.ordered_at = None;
         }
         // Once the other history is gone, the next one may be a real recovery.
-        self.home.take_if(|(history, _)| Some(*history) == abandoned || !is_divided && histories.contains(history));
+        self.home.take_if(|home| Some(home.history) == abandoned || !is_divided && histories.contains(&home.history));
 
-        let is_home = self.home.is_some_and(|(history, _)| pin.history == Some(history));
+        let is_home = self.home.is_some_and(|home| pin.history == Some(home.history));
         self.selection = Selection { pin, servers: live, is_divided, is_home, refuses_stand_in };
+    }
+
+    /// It counts failed servers too.
+    fn size_of(&self, history: u64) -> usize {
+        self.candidates.iter().filter(|server| server.history == Some(history)).count()
     }
 
     /// Rule 3.
@@ -185,7 +205,7 @@ impl Selector {
         }
 
         let Selection { pin, servers: used, .. } = &self.selection;
-        let preferred = self.home.or(self.saved).map(|(history, _)| history);
+        let preferred = self.home.map(|home| home.history).or(self.saved.map(|(history, _)| history));
         let rank = |&(&history, servers): &(&u64, &Vec<&Candidate>)| {
             let cluster = servers.iter().find_map(|server| server.cluster);
             let is_own_cluster = cluster.is_some() && cluster == pin.cluster;

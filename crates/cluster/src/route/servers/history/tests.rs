@@ -127,15 +127,22 @@ fn an_agent_leaves_stopped_servers_before_gossip_gives_them_up() {
 }
 
 #[test]
-fn an_agent_returns_soon_to_a_history_that_has_served_beside_another() {
-    for (outage, used) in [(OUTAGE_MAX / 2, "A"), (2 * OUTAGE_MAX, "B")] {
-        let mut agent = follows(&[("A:1:5", "A"), ("A:1:5 B:1:6", "A")]);
+fn an_agent_waits_for_a_history_that_has_served_beside_another() {
+    let waiting = || {
+        let mut agent = follows(&[("A:1:5 B:1:5", "AB"), ("A:1:5 B:1:5 C:1:6", "AB")]);
         agent.hears("A", leads());
-        assert_eq!(agent.sees("!A:1:5 B:1:6"), "B");
+        assert_eq!(agent.sees("!A:1:5 !B:1:5 C:1:6"), "");
+        assert_eq!(agent.after(OUTAGE_MAX / 2), "");
+        agent
+    };
 
-        agent.after(outage);
-        assert_eq!(agent.sees("A:1:5 B:1:6"), used);
-    }
+    assert_eq!(waiting().sees("A:1:5 !B:1:5 C:1:6"), "A");
+    assert_eq!(waiting().after(OUTAGE_MAX), "C");
+    assert_eq!(waiting().sees("!B:1:5 C:1:6"), "C", "the operator has removed a server");
+
+    let mut ordered = waiting();
+    ordered.selector.obey_join(ordered.now);
+    assert_eq!(ordered.after(Duration::ZERO), "C");
 }
 
 #[test]
