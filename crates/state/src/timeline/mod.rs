@@ -12,6 +12,7 @@ mod author;
 mod counts;
 mod describe;
 mod folding;
+mod output;
 mod query;
 mod record;
 mod table;
@@ -23,8 +24,8 @@ use wire::time::GoTime;
 
 pub use self::author::{Author, Gap, accessor_of};
 pub use self::counts::{ServiceCount, service_counts};
+pub use self::output::check_output_for_records;
 pub use self::query::{Point, ServiceTimeline, Timeline, VanishedService, VanishedServices};
-pub use self::record::check_output_for_records;
 pub(crate) use self::record::record;
 pub(crate) use self::table::Table;
 pub use self::table::TimelineRecord;

@@ -8,6 +8,7 @@ use wire::time::GoTime;
 
 use super::describe::describe;
 use super::folding::is_down_before;
+use super::output::without_credentials;
 use super::record::View;
 use super::{Entry, Event, Status};
 use crate::catalog::{fold, index, may_read};
@@ -130,6 +131,11 @@ fn shown(entry: &Entry, may: &dyn Authorizer) -> Entry {
     let mut entry = entry.clone();
     if !entry.agent.is_empty() && !may.allows(Need::read(Resource::Node(&entry.agent))) {
         entry.agent.clear();
+    }
+
+    entry.first_output = without_credentials(&entry.first_output);
+    if let Some(check) = &mut entry.check {
+        check.output = without_credentials(&check.output);
     }
     Entry { description: describe(&entry), ..entry }
 }

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use wire::time::GoTime;
 
+use super::output::stored_output;
 use super::{Author, Cause, Check, Entry, Event, Status};
 use crate::catalog::{Instance, Node, SERF_HEALTH, fold, join_host_port};
 use crate::health::{HealthCheck, PROGRAM_RUNS, is_maintenance};
 use crate::watch::Journal;
 use crate::{Apply, Folded, Index, State, Topic};
 
-const OUTPUT_BYTES_MAX: usize = 512;
 const NAME_BYTES_MAX: usize = 128;
 
 /// Records what the command has done to instances.
@@ -221,7 +221,7 @@ fn summary(check: &HealthCheck) -> Check {
         check_id: shortened(&check.check_id, NAME_BYTES_MAX),
         name: shortened(&check.name, NAME_BYTES_MAX),
         status: Some(Status::of(&check.status)),
-        output: check_output_for_records(text),
+        output: stored_output(text),
     }
 }
 
@@ -239,32 +239,4 @@ pub(super) fn shortened(text: &str, bytes_max: usize) -> String {
     } else {
         format!("{}…", &text[..text.floor_char_boundary(bytes_max)])
     }
-}
-
-/// The start of a check's output, without the credentials and the queries of its URLs. A timeline or a log keeps it
-/// after the check is gone.
-#[must_use]
-pub fn check_output_for_records(output: &str) -> String {
-    // Some encoders of JSON escape each slash.
-    let output = output.replace("\\/", "/");
-    let mut shown = String::new();
-    let mut rest = output.trim();
-    while shown.len() <= OUTPUT_BYTES_MAX
-        && let Some((before, after)) = rest.split_once("://")
-    {
-        let end = after.find(|c: char| c.is_whitespace() || c == '"').unwrap_or(after.len());
-        let url = after[..end].trim_end_matches(':');
-        let (place, query) = url.split_once('?').map_or((url, ""), |(place, _)| (place, "?<hidden>"));
-        let authority = place.split('/').next().unwrap_or_default();
-        // A password may have a slash. It is then no port.
-        let has_password = authority.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_err());
-        let (user, place) = if has_password { place } else { authority }
-            .rfind('@')
-            .map_or(("", place), |at| ("<hidden>", &place[at..]));
-
-        shown.extend([before, "://", user, place, query]);
-        rest = &after[url.len()..];
-    }
-    shown.push_str(&rest[..rest.floor_char_boundary(OUTPUT_BYTES_MAX + 4)]);
-    shortened(&shown, OUTPUT_BYTES_MAX)
 }

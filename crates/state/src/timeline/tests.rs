@@ -444,3 +444,20 @@ fn outputs_are_short_and_have_no_credentials() {
     assert_eq!(check_output_for_records(r#""pg:\/\/me:pw@db\/x?t=k""#), r#""pg://<hidden>@db/x?<hidden>""#);
     assert_eq!(check_output_for_records(&"é".repeat(300)), "é".repeat(256) + "…");
 }
+
+#[test]
+fn no_scheme_or_escape_lets_a_password_through() {
+    let cut = format!("{} me:secret-and-more@db", "x".repeat(500));
+    for output in [r"pg:\u002f\u002fme:secret@db", "me:secret@tcp(db:3306)/x", "GET /up?token=secret failed", &cut] {
+        let mut world = with_web();
+        for status in ["critical", "passing"].repeat(3) {
+            world.check("http", "web-1", status, output);
+        }
+
+        let shown = format!("{:?} {}", world.timeline("web"), check_output_for_records(output));
+        assert!(shown.contains("<hidden>") && !shown.contains("secret"), "{shown}");
+    }
+
+    let harmless = "12:30:01 bob@example.com: is http://db:8080/@vite up? no, x=1";
+    assert_eq!(check_output_for_records(harmless), harmless);
+}

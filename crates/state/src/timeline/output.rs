@@ -1,0 +1,71 @@
+//! A check's output for a timeline or a log, which keep it after the check is gone.
+//!
+//! Invariants: `apply` calls `stored_output`, so its result never changes. Further rules belong into `without_credentials`,
+//! which runs when an entry is read.
+
+use super::record::shortened;
+
+const OUTPUT_BYTES_MAX: usize = 512;
+const HIDDEN: &str = "<hidden>";
+
+/// The start of a check's output, without passwords and queries.
+#[must_use]
+pub fn check_output_for_records(output: &str) -> String {
+    without_credentials(&stored_output(output))
+}
+
+/// The start of a check's output, without the credentials and the queries of plain URLs.
+pub(super) fn stored_output(output: &str) -> String {
+    // Some encoders of JSON escape each slash.
+    let output = output.replace("\\/", "/");
+    let mut shown = String::new();
+    let mut rest = output.trim();
+    while shown.len() <= OUTPUT_BYTES_MAX
+        && let Some((before, after)) = rest.split_once("://")
+    {
+        let end = after.find(|c: char| c.is_whitespace() || c == '"').unwrap_or(after.len());
+        let url = after[..end].trim_end_matches(':');
+        let (place, query) = url.split_once('?').map_or((url, ""), |(place, _)| (place, "?<hidden>"));
+        let authority = place.split('/').next().unwrap_or_default();
+        // A password may have a slash. It is then no port.
+        let has_password = authority.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_err());
+        let (user, place) = if has_password { place } else { authority }
+            .rfind('@')
+            .map_or(("", place), |at| ("<hidden>", &place[at..]));
+
+        shown.extend([before, "://", user, place, query]);
+        rest = &after[url.len()..];
+    }
+    shown.push_str(&rest[..rest.floor_char_boundary(OUTPUT_BYTES_MAX + 4)]);
+    shortened(&shown, OUTPUT_BYTES_MAX)
+}
+
+/// Hides `:password@` and `?name=value` in each word, whatever scheme or escapes precede them.
+pub(super) fn without_credentials(stored: &str) -> String {
+    let is_separator = |c: char| c.is_whitespace() || c == '"';
+    let mut shown = String::new();
+
+    for piece in stored.split_inclusive(is_separator) {
+        let word = piece.trim_end_matches(is_separator);
+        let rest = hide_password(word);
+
+        match rest.split_once('?').filter(|(_, query)| query.contains('=')) {
+            Some((place, _)) => shown.extend([place, "?", HIDDEN]),
+            None => shown.push_str(&rest),
+        }
+        shown.push_str(&piece[word.len()..]);
+    }
+    shown
+}
+
+fn hide_password(word: &str) -> String {
+    // The limit may have cut the word before its `@`.
+    let end = word.rfind('@').or_else(|| word.strip_suffix('…').map(str::len)).unwrap_or(0);
+    let ends_scheme_or_host = |after: &str| {
+        let after_port = after.trim_start_matches(|c: char| c.is_ascii_digit());
+        after.starts_with("//") || after_port.len() < after.len() && after_port.starts_with('/')
+    };
+
+    let colon = word[..end].match_indices(':').map(|(at, _)| at).find(|at| !ends_scheme_or_host(&word[at + 1..]));
+    colon.map_or_else(|| word.to_owned(), |at| [&word[..=at], HIDDEN, &word[end..]].concat())
+}
