@@ -1,5 +1,8 @@
 //! The timelines of services: `/v1/service-history/`. This is a Curule extension.
 
+use http::HeaderName;
+use server::ReadOptions;
+use state::Index;
 use state::timeline::{ServiceTimeline, VanishedServices};
 use wire::duration::GoDuration;
 use wire::time::GoTime;
@@ -8,6 +11,8 @@ use crate::Api;
 use crate::http::{Caller, Facts, Failure, Guard, Rendered, Reply, Request, Route, read_options, serve_query};
 
 const PATH: &str = "/v1/service-history/";
+/// Why the list of vanished services may be incomplete.
+const PARTIAL: HeaderName = HeaderName::from_static("x-curule-partial");
 /// How long a vanished service is listed, unless `?since` says otherwise.
 const LISTED: GoDuration = GoDuration::from_secs(7 * 24 * 3600);
 
@@ -44,7 +49,15 @@ async fn history(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply,
     let service_name = req.rest(PATH).to_owned();
     if service_name.is_empty() {
         let query = VanishedServices { since: since.or_else(|| Some(ago(LISTED))) };
-        return serve_query(api, req, caller, &options, &query, None, |rows| Ok(Rendered::json(&rows))).await;
+        let reply = serve_query(api, req, caller, &options, &query, None, |rows| Ok(Rendered::json(&rows))).await?;
+
+        let of_all = ServiceTimeline { service_name, since: query.since };
+        let at_once = ReadOptions { min_index: Index(0), ..options.read };
+        let notes = match caller.cluster(api).read(&of_all, &at_once, &caller.may).await {
+            Ok(found) => found.answer.notes.join(" "),
+            Err(error) => format!("It is not known whether entries are missing: {error}"),
+        };
+        return Ok(if notes.is_empty() { reply } else { reply.with_header(PARTIAL, &notes) });
     }
     let query = ServiceTimeline { service_name, since };
     serve_query(api, req, caller, &options, &query, None, |timeline| Ok(Rendered::json(&timeline))).await

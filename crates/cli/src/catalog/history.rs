@@ -53,6 +53,9 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
             let row = |one: &VanishedService| [text(&one.name), seconds(Some(one.last.time)), what(&one.last)];
             invocation.io.say(table(["Service", "Vanished", "Why"], services.iter().map(row)));
         }
+        if let Some(notes) = answer.headers.get("x-curule-partial") {
+            invocation.io.complain(format_args!("This list is partial. {}", printable(notes.as_bytes())));
+        }
         if answer.is_filtered() {
             invocation.io.complain("This list is partial: the token may not read all services and nodes.");
         }

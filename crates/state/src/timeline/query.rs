@@ -18,6 +18,7 @@ use crate::{Error, Folded, Found, Index, Level, Query, ReadSet, State, Topic};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ServiceTimeline {
+    /// The empty name has no entries and needs no permission. Its notes say why vanished services may be missing.
     pub service_name: String,
     /// Leaves out what has ended before this time.
     pub since: Option<GoTime>,
@@ -193,7 +194,10 @@ impl Query for ServiceTimeline {
     type Answer = Timeline;
 
     fn authorize(&self, _state: &State, may: &dyn Authorizer) -> Result<(), Error> {
-        Ok(may.require(Need::read(Resource::Service(&self.service_name)))?)
+        if !self.service_name.is_empty() {
+            may.require(Need::read(Resource::Service(&self.service_name)))?;
+        }
+        Ok(())
     }
 
     fn run(&self, state: &State, seen: &mut ReadSet) -> Result<Found<Timeline>, Error> {

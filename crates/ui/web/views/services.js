@@ -7,7 +7,7 @@ import { html } from "../lib/lit.js";
 import { header, health, mark, table, tags, urgency, when } from "../lib/parts.js";
 import { to } from "../lib/router.js";
 import { rows } from "../lib/rows.js";
-import { nothing, partly } from "../lib/view.js";
+import { nothing, partial, partly } from "../lib/view.js";
 
 /**
  * @typedef {{ Name: string, Kind: string, Tags: string[], Meta: Record<string, string[]>, Instances: number,
@@ -94,6 +94,7 @@ class Services extends Filtered {
     const found = this.matching(all, ({ Name }) => [Name], () => "removed");
     if (!found.length) return null;
 
+    const notes = this.headers["vanished"]?.get("X-Curule-Partial");
     const newest = found.toSorted((one, other) => other.Last.Index - one.Last.Index).slice(0, VANISHED_MAX);
     const cells = (/** @type {Vanished} */ { Name, Last }) => [
       html`<a class="name" href=${to("services", Name, "changes")}>${Name}</a>`,
@@ -102,6 +103,7 @@ class Services extends Filtered {
     ];
     return html`<section aria-label="Vanished services">
       <h2>Vanished within a week</h2>
+      ${notes ? partial(`This list is partial. ${notes}`) : null}
       ${table(["Service", "When", "Why"], newest, ({ Name }) => Name, cells, "wrapped")}
       ${found.length > newest.length ? html`<p class="quiet">These are the latest ${VANISHED_MAX} of ${number(found.length)}. The search finds the others.</p>` : null}
     </section>`;

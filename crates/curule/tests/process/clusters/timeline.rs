@@ -110,6 +110,20 @@ fn a_failure_is_logged_once_and_stays_after_a_crash_and_a_restore() {
 }
 
 #[test]
+fn the_list_of_vanished_services_is_partial_after_a_restore() {
+    let home = Home::durable();
+    let agent = home.start();
+    agent.put_json("/v1/agent/service/register", &json!({"Name": "web"})).status(200);
+    let archive = home.path().join("before.snap").display().to_string();
+
+    run(&agent, &["snapshot", "save", &archive]);
+    assert!(!run(&agent, &["catalog", "history"])[1].contains("partial"));
+
+    run(&agent, &["snapshot", "restore", &archive]);
+    assert!(run(&agent, &["catalog", "history"])[1].contains("This list is partial. An archive was restored"));
+}
+
+#[test]
 fn a_missed_ttl_has_consuls_words() {
     let home = Home::dev();
     let agent = home.start();
