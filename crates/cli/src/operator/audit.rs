@@ -33,8 +33,11 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
     let events: Vec<Value> = answer.json().map_err(|failure| format!("{ERROR_PREFIX}: {failure}"))?;
     invocation.io.say(table(["Time", "Accessor", "From", "Status", "Request"], events.iter().map(row)));
 
-    if let Some(time) = answer.headers.get("x-curule-searched-back-to") {
-        let time = seconds(time.to_str().ok().and_then(|time| GoTime::parse(time).ok()));
+    let time_in = |header| Some(seconds(GoTime::parse(answer.headers.get(header)?.to_str().ok()?).ok()));
+    if let Some(time) = time_in("x-curule-log-begins") {
+        invocation.io.complain(format_args!("Searched the whole log. It begins at {time}."));
+    }
+    if let Some(time) = time_in("x-curule-searched-back-to") {
         let is_full = events.len() as u64 >= invocation.parsed.uint("limit");
         let advice =
             if is_full { "Raise -limit for older requests" } else { "Search the log's files for older requests" };

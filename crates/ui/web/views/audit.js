@@ -51,12 +51,13 @@ class Audit extends View {
       return html`${header(this.heading)} ${nothing({ what: "audit log", hint })}`;
     }
     const end = this.headers["events"]?.get("X-Curule-Searched-Back-To");
+    const start = this.headers["events"]?.get("X-Curule-Log-Begins");
     return html`
       ${header(this.heading)}
       <form class="bar" @submit=${(/** @type {SubmitEvent} */ event) => this.submitted(event)}>
         ${search(this.text, (text) => this.place.query.set("filter", text), "Accessor, address, method or path")}
         <button type="submit">Search</button>
-        <span class="quiet">The newest requests to this agent.</span>
+        <span class="quiet">The newest requests to this agent.${start ? ` Its log begins at ${new Date(start).toLocaleString()}.` : null}</span>
       </form>
       ${end ? partial(`This result is partial: searched back to ${new Date(end).toLocaleString()}. The log has older requests.`) : null}
       ${events.length

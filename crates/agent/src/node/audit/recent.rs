@@ -20,6 +20,8 @@ pub struct Found {
     pub events: Vec<Value>,
     /// If the search has stopped early: the time of the newest event that it has left out.
     pub stopped_at: Option<String>,
+    /// The time of the oldest event that it has read. A rotation may have deleted older ones.
+    pub oldest: Option<String>,
 }
 
 /// The last `limit` completed requests whose line has the text `search`. It blocks.
@@ -87,13 +89,21 @@ impl Search<'_> {
         let is_over = self.bytes_left == 0;
         for payload in lines.lines().rev().filter(|line| is_over || line.contains(self.text)).filter_map(completed) {
             if is_over || self.found.events.len() >= self.limit {
-                self.found.stopped_at = Some(payload["timestamp"].as_str().unwrap_or_default().to_owned());
+                self.found.stopped_at = Some(time_of(&payload));
                 return ControlFlow::Break(());
             }
             self.found.events.push(payload);
         }
+
+        if let Some(first) = lines.lines().find_map(completed) {
+            self.found.oldest = Some(time_of(&first));
+        }
         ControlFlow::Continue(())
     }
+}
+
+fn time_of(payload: &Value) -> String {
+    payload["timestamp"].as_str().unwrap_or_default().to_owned()
 }
 
 /// A line that is still being written does not parse.
@@ -116,12 +126,13 @@ mod tests {
         let search = |text, limit, bytes_left| {
             let search = Search { text, limit, bytes_left, piece_bytes: 200, found: Found::default() };
             let found = search.run(&directory.path().join("audit.json")).unwrap();
-            (found.events.len(), found.stopped_at)
+            (found.events.len(), found.stopped_at.ok_or(found.oldest))
         };
 
-        assert_eq!(search("", 40, u64::MAX), (40, None));
-        assert_eq!(search("t03", 40, u64::MAX), (1, None));
-        assert_eq!(search("", 5, u64::MAX), (5, Some("t34".to_owned())));
-        assert_eq!(search("t03", 40, 400), (0, Some("t33".to_owned())));
+        let whole = || Err(Some("t00".to_owned()));
+        assert_eq!(search("", 40, u64::MAX), (40, whole()));
+        assert_eq!(search("t03", 40, u64::MAX), (1, whole()));
+        assert_eq!(search("", 5, u64::MAX), (5, Ok("t34".to_owned())));
+        assert_eq!(search("t03", 40, 400), (0, Ok("t33".to_owned())));
     }
 }

@@ -11,6 +11,8 @@ use crate::http::{Caller, Facts, Failure, Guard, Reply, Request, Route};
 
 /// Only a partial result has it.
 const SEARCHED_BACK_TO: HeaderName = HeaderName::from_static("x-curule-searched-back-to");
+/// Only a search of the whole log has it.
+const LOG_BEGINS: HeaderName = HeaderName::from_static("x-curule-log-begins");
 const EVENTS_DEFAULT: usize = 100;
 const EVENTS_MAX: usize = 10_000;
 
@@ -39,8 +41,9 @@ async fn recent(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply, 
         events.map_err(|error| Failure::internal(format!("failed to read the audit log: {}", go::reason(&error))))?;
 
     let reply = Reply::json(&found.events);
-    Ok(match found.stopped_at {
-        Some(time) => reply.with_header(SEARCHED_BACK_TO, &time),
-        None => reply,
+    Ok(match (found.stopped_at, found.oldest) {
+        (Some(time), _) => reply.with_header(SEARCHED_BACK_TO, &time),
+        (None, Some(time)) => reply.with_header(LOG_BEGINS, &time),
+        (None, None) => reply,
     })
 }
