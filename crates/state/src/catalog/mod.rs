@@ -49,6 +49,7 @@ pub(crate) use self::node::fold;
 pub use self::node::{Locality, Node, StringMap, meta_matches};
 pub use self::overview::{CatalogSummary, HealthSummary, InternalCatalogOverview};
 pub use self::owners::CatalogServiceOwners;
+pub(crate) use self::permit::SERVERS;
 pub use self::permit::{Permit, Records};
 pub use self::port::ServicePort;
 pub use self::proxy::{

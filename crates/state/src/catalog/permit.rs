@@ -18,7 +18,7 @@ use crate::config_entry::code;
 use crate::health::{HealthCheck, NODE_MAINTENANCE, SERVICE_MAINTENANCE, effective_id as check_id};
 
 /// The id and name under which servers register themselves.
-const SERVERS: &str = "consul";
+pub(crate) const SERVERS: &str = "consul";
 
 /// The records that a write can replace: the catalog's, or those of one agent.
 pub trait Records {

@@ -14,7 +14,7 @@ use super::command::{change_tokens, next_generation};
 use super::invitation::LIST_MAX;
 use super::{Invitation, Member, Terms};
 use crate::acl::{AclCommand, Link, ServiceIdentity, Token, TokenBatchSet, resolve};
-use crate::catalog::fold;
+use crate::catalog::{SERVERS, fold};
 use crate::timeline::Cause;
 use crate::{Apply, Error, Folded, ReadSet, State};
 
@@ -118,14 +118,16 @@ impl State {
     fn lost_in_use(&self, after: &State, member: &Member, departed: &BTreeMap<Folded, Vec<&str>>) -> BTreeSet<String> {
         let Some((before, after)) = self.rights_of(member).zip(after.rights_of(member)) else { return BTreeSet::new() };
         let is_lost = |resource| before.allows(Need::write(resource)) && !after.allows(Need::write(resource));
+        // The leader registers the service of the servers.
+        let needs_it = |service| service != SERVERS && is_lost(Resource::Service(service));
 
         let node = fold(&member.name);
         let services = self.catalog.instances_on(&node).map(|instance| &instance.service.service);
-        let lost = services.filter(|name| is_lost(Resource::Service(name)));
+        let lost = services.filter(|name| needs_it(name));
         let mut lost: BTreeSet<_> = lost.map(|name| format!("{} runs the service {name:?}", member.name)).collect();
 
         let ran = departed.get(&node).filter(|_| self.catalog.node(&node).is_none()).into_iter().flatten();
-        let ran = ran.filter(|name| is_lost(Resource::Service(name)));
+        let ran = ran.filter(|name| needs_it(name));
         lost.extend(ran.map(|name| format!("{} is off and ran the service {name:?}", member.name)));
 
         let locks = self.session.locks_of_node(&member.name).filter(|key| is_lost(Resource::Key(key)));

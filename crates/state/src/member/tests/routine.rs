@@ -92,8 +92,8 @@ fn a_wrong_change_of_permissions_names_its_fault() {
 #[test]
 fn a_removal_names_the_services_and_locks_that_need_the_permission() {
     let mut state = founded();
-    let rules =
-        r#"service "db" { policy = "write" } service "old" { policy = "write" } key "a" { policy = "write" }"#.into();
+    let services_rules = ["db", "old", "consul"].map(|name| format!(r#"service "{name}" {{ policy = "write" }} "#));
+    let rules = services_rules.concat() + r#"key "a" { policy = "write" }"#;
     let policies = vec![Policy { id: uuid(9, 9), name: "data".into(), rules, ..Policy::default() }];
     state.commit(Command::Acl(AclCommand::PolicySet(PolicyBatchSet { policies }))).unwrap();
 
@@ -103,7 +103,7 @@ fn a_removal_names_the_services_and_locks_that_need_the_permission() {
         "c1",
         Terms { services: services(&names).services, policies: vec!["data".into()], ..Terms::default() },
     );
-    for name in ["web", "db", "old"] {
+    for name in ["web", "db", "old", "consul"] {
         state.commit(registration(2, "c1", name)).unwrap();
     }
 
