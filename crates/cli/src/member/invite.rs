@@ -153,7 +153,7 @@ fn list(invocation: &mut Invocation<'_>, is_json: bool) -> Exit {
         return say_json(invocation, &invitations);
     }
 
-    let row = |InvitationStatus { id, terms, used, expires }| {
+    let row = |InvitationStatus { id, terms, used, expires, .. }| {
         let uses = if terms.uses == 0 { "any".to_owned() } else { terms.uses.to_string() };
         let role = if terms.server { "server" } else { "client" };
         let node = if terms.node.is_empty() { format!("{}*", terms.node_prefix) } else { terms.node };

@@ -173,7 +173,8 @@ impl Selection {
 
         let of_groups = status.invitations.into_iter().filter(|it| self.node.is_empty() && !it.terms.group.is_empty());
         for invitation in of_groups.filter(|it| self.has_group(&it.terms.group)) {
-            let Permissions { services, policies } = invitation.terms.permissions();
+            let Permissions { services, policies } =
+                invitation.permissions.unwrap_or_else(|| invitation.terms.permissions());
             holders.push(Holder {
                 node: String::new(),
                 invitation: invitation.id,

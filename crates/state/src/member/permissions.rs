@@ -69,19 +69,27 @@ impl Terms {
     }
 }
 
+impl Invitation {
+    /// What its next host gets. A policy counts by its ID, so a deleted one is left out, and a renamed one has its new name.
+    #[must_use]
+    pub fn permissions(&self, state: &State) -> Permissions {
+        Permissions { services: self.terms.services.clone(), policies: state.policy_names(&self.policy_ids) }
+    }
+}
+
 impl State {
+    fn policy_names<'a>(&self, ids: impl IntoIterator<Item = &'a String>) -> Vec<String> {
+        ids.into_iter().filter_map(|id| Some(self.acl_policy(id)?.name.clone())).collect()
+    }
+
     #[must_use]
     pub fn permissions_of(&self, member: &Member) -> Permissions {
-        let policy_name = |id: &String| self.acl_policy(id).map(|policy| policy.name.clone());
         match self.acl_token(&member.default_token) {
             Some(token) => Permissions {
                 services: token.service_identities.iter().map(|identity| identity.service_name.clone()).collect(),
-                policies: token.policies.iter().filter_map(|link| policy_name(&link.id)).collect(),
+                policies: self.policy_names(token.policies.iter().map(|link| &link.id)),
             },
-            None => Permissions {
-                services: member.services.clone(),
-                policies: member.policy_ids.iter().filter_map(policy_name).collect(),
-            },
+            None => Permissions { services: member.services.clone(), policies: self.policy_names(&member.policy_ids) },
         }
     }
 
@@ -94,7 +102,7 @@ impl State {
         let replaced = self.members().find(|member| member.is_called(&terms.node));
         let model = replaced.or_else(|| self.members().find(|member| is_of_group(&member.group)));
         let of_member = model.map(|member| self.permissions_of(member));
-        let before = of_member.or_else(|| Some(invitations.max_by_key(|it| it.created)?.terms.permissions()));
+        let before = of_member.or_else(|| Some(invitations.max_by_key(|it| it.created)?.permissions(self)));
 
         before.unwrap_or_default().without(&terms.permissions())
     }

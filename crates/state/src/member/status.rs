@@ -77,15 +77,18 @@ pub struct InvitationStatus {
     #[serde(rename = "ID")]
     pub id: String,
     pub terms: Terms,
+    /// What its next host gets. The terms may name policies that were deleted. `None` from an older leader.
+    pub permissions: Option<Permissions>,
     pub used: u64,
     pub expires: GoTime,
 }
 
 impl Invitation {
     #[must_use]
-    pub fn status(&self) -> InvitationStatus {
+    pub fn status(&self, state: &State) -> InvitationStatus {
         let expires = GoTime::from_unix(self.expires(), 0);
-        InvitationStatus { id: self.id.clone(), terms: self.terms.clone(), used: self.used, expires }
+        let permissions = Some(self.permissions(state));
+        InvitationStatus { id: self.id.clone(), terms: self.terms.clone(), permissions, used: self.used, expires }
     }
 }
 
@@ -107,7 +110,7 @@ impl State {
             rotating: self.authority().is_some_and(|authority| authority.gossip.is_rotating()),
             members: shown(&mut self.members()),
             expelled: shown(&mut self.expelled_members()),
-            invitations: open.map(|invitation| invitation.status()).collect(),
+            invitations: open.map(|invitation| invitation.status(self)).collect(),
         }
     }
 

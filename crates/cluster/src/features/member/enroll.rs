@@ -170,7 +170,7 @@ impl Endpoint for Enroll {
             joins.note_joined(&self.host.name, invitation);
             tracing::info!(target: "agent.server.cluster", node = self.host.name, invitation = invitation.id, "a host has joined");
             if let Some(former) = state.members().find(|member| member.is_called(&self.host.name)) {
-                let lost = state.permissions_of(former).without(&invitation.terms.permissions());
+                let lost = state.permissions_of(former).without(&invitation.permissions(&state));
                 if !lost.is_empty() {
                     tracing::warn!(target: "agent.server.cluster", node = self.host.name, %lost, "the host lacks permissions that its name had");
                 }

@@ -103,7 +103,7 @@ impl Endpoint for Invite {
         if follows_servers && state.level() >= Level::TIMELINE {
             invitation.servers.clone_from(&ticket.addresses);
         }
-        let status = invitation.status();
+        let status = invitation.status(&state);
         change(server, MemberCommand::Invite(Box::new(invitation))).await?;
         Ok(Invited { invitation: Secret::new(ticket.encode()), status, loses })
     }

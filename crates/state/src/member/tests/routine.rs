@@ -5,7 +5,7 @@ use serde_json::json;
 use wire::time::GoTime;
 
 use super::{NOW, founded, founded_at, group, host, ids, uuid};
-use crate::acl::{AclCommand, Policy, PolicyBatchSet, resolve};
+use crate::acl::{AclCommand, Policy, PolicyBatchDelete, PolicyBatchSet, resolve};
 use crate::member::{
     Expulsion, Invitation, Join, MemberCommand, Obstacle, PermissionChange, Permissions, Refusal, Terms,
 };
@@ -115,6 +115,25 @@ fn a_removal_names_the_services_and_locks_that_need_the_permission() {
     state.commit(Command::Session(serde_json::from_value(session).unwrap())).unwrap();
     state.commit(Command::Kvs(serde_json::from_value(lock).unwrap())).unwrap();
     assert_eq!(state.harm_of_removing(policy("data"))[0], r#"c1 holds the lock "a""#);
+}
+
+#[test]
+fn an_invitation_shows_the_policies_that_its_next_host_gets() {
+    let mut state = founded();
+    let set = |state: &mut State, number, name: &str| {
+        let policies = vec![Policy { id: uuid(9, number), name: name.into(), ..Policy::default() }];
+        state.commit(Command::Acl(AclCommand::PolicySet(PolicyBatchSet { policies }))).unwrap();
+    };
+    set(&mut state, 1, "data");
+    let invitation = state.invite(2, Terms { policies: vec!["data".into()], ..group() });
+
+    set(&mut state, 1, "keys");
+    assert_eq!(invitation.status(&state).permissions, Some(policy("keys")));
+
+    let policy_ids = vec![uuid(9, 1)];
+    state.commit(Command::Acl(AclCommand::PolicyDelete(PolicyBatchDelete { policy_ids }))).unwrap();
+    set(&mut state, 2, "data");
+    assert_eq!(invitation.status(&state).permissions, Some(Permissions::default()));
 }
 
 #[test]
