@@ -5,7 +5,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::post;
-use super::status::{WAIT, await_rotation};
+use super::status::{WAIT, await_rotation, fetch};
 use crate::client::CLIENT;
 use crate::{Command, Exit, Invocation};
 
@@ -101,10 +101,14 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
 fn retire(invocation: &mut Invocation<'_>) -> Exit {
     invocation.at_most(1)?;
     let body = json!({"Node": invocation.argument(0).ok_or("Name the host to retire")?});
+    let members = fetch(invocation)?.members;
     let retired: Expelled = post(invocation, "/v1/operator/cluster/retire", &body, "Error retiring")?;
 
     let disk = if retired.server { RETIRED_SERVER_DISK } else { "Its own tokens are deleted. Destroy its disk." };
     invocation.io.say(format_args!("Retired {}.\n\n{disk}", retired.nodes.join(", ")));
+    if !retired.own_agent && members.iter().any(|member| member.running && retired.nodes.contains(&member.node)) {
+        invocation.io.complain("Warning: its agent still runs. Its services and locks have left the cluster. Stop it.");
+    }
     for group in retired.stranded_groups {
         invocation.io.say(format_args!(
             "The invitation of the group {group:?} names no server that is left, so its image needs a new one.\n\

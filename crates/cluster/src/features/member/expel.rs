@@ -244,7 +244,11 @@ async fn require_majority_without(server: &LocalServer, own: &ServerReport, name
         if 2 * healthy > voters {
             return Ok(());
         }
-        if voters == 0 || Instant::now() >= deadline {
+        if voters == 0 {
+            let text = format!("{name:?} is the only voter. Add a server first. Nothing was changed");
+            return Err(state::Error::invalid(text).into());
+        }
+        if Instant::now() >= deadline {
             let text = format!(
                 "without {name:?}, {healthy} of {voters} voters would be healthy, which is no majority. Add or repair a \
                  server first. Nothing was changed"

@@ -199,8 +199,11 @@ fn retiring_a_server_keeps_the_invitations_until_it_is_expelled_too() {
     founder.await_healthy_voters(&founder.agent, 2);
     let invitation = founder.invite(&["-group=web", "-uses=0"]);
 
-    founder.order(&["cluster", "retire", "s2"]).unwrap();
+    let retire = |name| founder.host.as_owner(&["cluster", "retire", "-token", &founder.token, name]);
+    let (code, said) = retire("s2");
+    assert!(code == 0 && said.contains("its agent still runs"), "{said}");
     founder.await_healthy_voters(&founder.agent, 1);
+    assert_eq!(retire("s1").0, 1, "trying again does not help the only server");
     assert!(founder.order(&["cluster", "status"]).unwrap().contains("retired"));
     wait_until("it serves nothing more", || founder.get(&s2, "/v1/catalog/nodes?stale").code == 500);
     Host::new("web-1").set_up("join", &[&invitation]).unwrap();
