@@ -63,7 +63,9 @@ pub fn routes() -> Vec<Route> {
             methods: &["GET"],
             guard: Guard::Open("each TLS handshake shows the same"),
             facts: Facts::AGENT,
-            handler: |api, _, _| Box::pin(async { Ok(Reply::json(&api.agent.https_offer()?)) }),
+            handler: |api, req, _| {
+                Box::pin(async { Ok(Reply::json(&api.agent.https_offer(req.param("host").unwrap_or_default())?)) })
+            },
         },
         Route {
             pattern: "/v1/operator/cluster/rotate",

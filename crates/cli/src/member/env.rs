@@ -41,7 +41,8 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
     const WORDS: &str = "Error asking for HTTPS";
     invocation.at_most(0)?;
     let is_json = invocation.wants_json()?;
-    let offer: HttpsOffer = ask(invocation, Request::get("/v1/operator/cluster/https"), WORDS)?;
+    let request = Request::get("/v1/operator/cluster/https").with_some("host", invocation.parsed.text("host"));
+    let offer: HttpsOffer = ask(invocation, request, WORDS)?;
 
     let root = Certificate::from_pem(&offer.ca_certificate).map_err(|error| format!("{WORDS}: {error}"))?;
     let own: SocketAddr = offer.address.parse().map_err(|error| format!("{WORDS}: {error}"))?;

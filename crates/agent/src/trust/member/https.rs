@@ -28,7 +28,7 @@ impl Agent {
     /// Keeps a current certificate in `identity` until the agent stops. Clients are told to use `address`.
     pub fn offer_https(&self, identity: IssuedIdentity, names: Names, address: SocketAddr) {
         let (Some(membership), Some(server)) = (self.shared.membership.get(), self.cluster().server()) else { return };
-        let _ = membership.https_address.set(address);
+        let _ = membership.https.set((address, names.clone()));
 
         let agent = self.clone();
         let server = server.clone();
@@ -40,7 +40,8 @@ impl Agent {
         });
     }
 
-    pub fn https_offer(&self) -> Result<HttpsOffer, Error> {
+    /// `host` is the name that the client will use in place of the address, or empty.
+    pub fn https_offer(&self, host: &str) -> Result<HttpsOffer, Error> {
         let by_hand = "this cluster was set up by hand, so HTTPS uses the certificates that you configure";
         let membership = self.shared.membership.get().ok_or_else(|| Error::invalid(by_hand))?;
         let server =
@@ -48,7 +49,11 @@ impl Agent {
 
         let off = "this server has no HTTPS from the cluster's root. That needs `cluster { https = true }`, a restart, a free \
                    port and no certificate in `tls`";
-        let address = membership.https_address.get().ok_or_else(|| Error::invalid(off))?;
+        let (address, names) = membership.https.get().ok_or_else(|| Error::invalid(off))?;
+        if !host.is_empty() && !covers(names, host) {
+            let text = format!("the certificate is not valid for {host:?}. Add it to cluster.https_names, and restart");
+            return Err(Error::invalid(text));
+        }
 
         let state = server.state();
         let authority =
@@ -56,6 +61,11 @@ impl Agent {
         let ca_certificate = authority.anchor().map_err(|error| Error::failed(error.to_string()))?;
         Ok(HttpsOffer { address: address.to_string(), ca_certificate })
     }
+}
+
+fn covers(names: &Names, host: &str) -> bool {
+    let has_name = |name: &String| name.eq_ignore_ascii_case(host);
+    host.parse().map_or_else(|_| names.dns.iter().any(has_name), |ip| names.ips.contains(&ip))
 }
 
 async fn keep_current(server: &LocalServer, identity: &IssuedIdentity, names: &Names) {

@@ -94,7 +94,7 @@ pub struct Membership {
     has_stranded_writes: AtomicBool,
     owner: OnceLock<Owner>,
     /// Where clients reach this server with the certificate from the cluster's root.
-    https_address: OnceLock<SocketAddr>,
+    https: OnceLock<(SocketAddr, ca::Names)>,
 }
 
 impl Membership {
@@ -119,7 +119,7 @@ impl Membership {
             unsaved: Mutex::default(),
             has_stranded_writes: AtomicBool::new(false),
             owner: OnceLock::new(),
-            https_address: OnceLock::new(),
+            https: OnceLock::new(),
         })
     }
 

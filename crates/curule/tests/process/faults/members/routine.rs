@@ -257,6 +257,9 @@ fn the_ca_file_for_https_outlives_renewals_and_rotations() {
     let untrusted = format!("{old}\nunset CONSUL_CACERT\n\"$0\" cluster status || test $? = 1\nexit");
     assert!(works_with(&untrusted), "trying again does not help");
 
+    let for_host = |host| founder.host.as_owner(&["cluster", "env", "-host", host]).0;
+    assert_eq!(["LocalHost", "127.0.0.1", "lb.example", "10.9.9.9"].map(for_host), [0, 0, 1, 1]);
+
     founder.order(&["cluster", "rotate"]).unwrap();
     let new = script();
     assert_ne!(new, old);
