@@ -245,7 +245,9 @@ async fn require_majority_without(server: &LocalServer, own: &ServerReport, name
             return Ok(());
         }
         if voters == 0 {
-            let text = format!("{name:?} is the only voter. Add a server first. Nothing was changed");
+            let text = format!(
+                "{name:?} is the only voter, so no majority would remain. Add a server first. Nothing was changed"
+            );
             return Err(state::Error::invalid(text).into());
         }
         if Instant::now() >= deadline {
