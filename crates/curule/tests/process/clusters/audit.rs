@@ -167,7 +167,8 @@ fn the_command_lists_the_newest_requests() {
     agent.delete("/v1/kv/refused").status(403);
     ended(&path, "/v1/kv/refused", "403");
     let (code, said) = run(&agent, ROOT, &["operator", "audit", "-search=refused"]);
-    assert!(code == 0 && said.lines().count() == 2 && said.contains("403"), "{said}");
+    assert!(code == 0 && said.lines().count() == 3 && said.contains("403"), "{said}");
+    assert!(said.contains("Searched the whole log. It begins at 2"), "{said}");
     let (code, said) = run(&agent, RECOVERY, &["operator", "audit"]);
     assert!(code == 1 && said.contains("acl:read"), "{said}");
 }
