@@ -403,11 +403,9 @@ impl Failure {
             Failure::Answer(_) => false,
         }
     }
-}
 
-impl From<String> for Failure {
-    fn from(text: String) -> Self {
-        Failure::Transport(text)
+    fn transport(cause: impl fmt::Display) -> Self {
+        Failure::Transport(cause.to_string())
     }
 }
 
@@ -607,10 +605,10 @@ impl Client {
                 // The agent had closed the idle connection, so the request was not sent.
                 Some(request) => {
                     sender = self.connect().await?;
-                    let response = sender.send_request(request).await.map_err(|error| connection_text(&error))?;
+                    let response = sender.send_request(request).await.map_err(|error| lost_connection(&error))?;
                     Ok((response, sender))
                 }
-                None => Err(connection_text(&failed.into_error()).into()),
+                None => Err(lost_connection(&failed.into_error())),
             },
         }
     }
@@ -688,20 +686,20 @@ impl Client {
     async fn connect(&self) -> Result<Sender, Failure> {
         let stream = match &self.settings.target {
             Target::Within(Connector(open)) => return begin_http(open()).await,
-            Target::Unix(path) => dial::unix(path).await.map_err(|error| error.to_string())?,
+            Target::Unix(path) => dial::unix(path).await.map_err(Failure::transport)?,
             Target::Tcp(host) => {
                 let port = if self.settings.encrypted { 443 } else { 80 };
                 // Like Go's client, use the default port if there is none.
                 let bare = dial::split_host_port(host).is_err();
                 let address = if bare { format!("{host}:{port}") } else { host.clone() };
                 match &self.proxy {
-                    None => dial::tcp(&address, Some(CONNECT_TIME_MAX)).await.map_err(|error| error.to_string())?,
+                    None => dial::tcp(&address, Some(CONNECT_TIME_MAX)).await.map_err(Failure::transport)?,
                     Some(proxy) => {
                         let tunnels_to = self.asks_proxy().is_none().then_some(address.as_str());
                         let connected = tokio::time::timeout(CONNECT_TIME_MAX, proxy.reach(tunnels_to)).await;
                         connected
-                            .map_err(|_| "proxyconnect tcp: i/o timeout".to_owned())?
-                            .map_err(|error| error.to_string())?
+                            .map_err(|_| Failure::transport("proxyconnect tcp: i/o timeout"))?
+                            .map_err(Failure::transport)?
                     }
                 }
             }
@@ -723,8 +721,12 @@ impl Client {
     }
 }
 
+fn lost_connection(error: &hyper::Error) -> Failure {
+    Failure::Transport(connection_text(error))
+}
+
 async fn begin_http(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> Result<Sender, Failure> {
-    let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|error| connection_text(&error))?;
+    let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|error| lost_connection(&error))?;
     tokio::spawn(connection);
     Ok(sender)
 }
