@@ -97,7 +97,9 @@ pub(super) fn is_down_before(entries: &[&Entry], index: Index) -> bool {
     let mut failing = BTreeSet::new();
     for entry in begun {
         let is_folded = entry.event == Event::Flapping;
-        if !is_folded && entry.status != Some(Status::Critical) {
+        // The checks of an instance end with its registration.
+        let has_recovered = !is_folded && entry.status != Some(Status::Critical);
+        if has_recovered || is_folded && subject(entry) == Subject::Registration {
             failing.clear();
         }
 

@@ -195,6 +195,9 @@ fn a_crash_loop_is_folded_up_to_its_last_removal() {
     assert_eq!(told[2], format!("removed and registered again 99 times; last removal: {}", told[4]));
     assert_eq!(service_counts(&world.state, GoTime::ZERO).len(), 1, "its alert needs the series");
     assert!(told.len() == 5 && !world.timeline("web").partial, "{told:?}");
+
+    let points = world.timeline("web").points;
+    assert_eq!([points[3].flapping, points[3].critical], [1, 0], "it has served between its crashes");
 }
 
 #[test]
