@@ -104,7 +104,7 @@ fn what(entry: &Entry) -> String {
         line += &format!(" with {}", go::quote(&entry.first_output));
     }
     if !output.is_empty() {
-        let label = if matches!(entry.event, Event::Flapping | Event::Removed) { "; last failure" } else { "" };
+        let label = if entry.count > 1 || entry.event == Event::Removed { "; last failure" } else { "" };
         line += &format!("{label}: {}", go::quote(output));
     }
     line

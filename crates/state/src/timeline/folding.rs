@@ -12,7 +12,7 @@ use super::{Cause, Entry, Event, Status};
 use crate::Index;
 
 /// An instance flaps from its third failure on, if no two changes are further apart than the gap.
-const FLAP_CHANGES: usize = 5;
+pub(super) const FLAP_CHANGES: usize = 5;
 const FLAP_GAP: GoDuration = GoDuration::from_secs(600);
 /// A longer failure or absence is an outage, and an instance that runs for longer is in no crash loop.
 const BRIEF: GoDuration = GoDuration::from_secs(60);

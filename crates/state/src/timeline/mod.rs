@@ -71,7 +71,8 @@ pub enum Event {
     #[default]
     Status,
     Address,
-    /// Several changes of one check or of the address, or removals and registrations, folded into one entry.
+    /// Several changes of one check or of the address, or removals and registrations, folded into one entry. A response
+    /// shows fewer than five as `Status`.
     Flapping,
     Removed,
 }

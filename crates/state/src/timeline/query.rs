@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use wire::time::GoTime;
 
 use super::describe::describe;
-use super::folding::is_down_before;
+use super::folding::{FLAP_CHANGES, is_down_before};
 use super::output::without_credentials;
 use super::record::View;
 use super::{Entry, Event, Status};
@@ -228,6 +228,11 @@ impl Query for ServiceTimeline {
         entries.sort_by_key(|entry| entry.index);
 
         let points = census.undo(&entries);
+        // These were only folded to make room, as with the start of each deployment.
+        for entry in entries.iter_mut().filter(|it| it.event == Event::Flapping && it.count < FLAP_CHANGES as u64) {
+            entry.event = Event::Status;
+        }
+
         let mut notes = self.notes(state, !census.instances.is_empty());
         // Like Consul's header, this tells nothing to a client without a token.
         if filtered && may.accessor().is_some_and(|accessor| accessor != crate::acl::ANONYMOUS_ID) {

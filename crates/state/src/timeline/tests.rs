@@ -229,6 +229,21 @@ fn an_outage_and_a_deployment_are_not_folded() {
 }
 
 #[test]
+fn deployments_that_were_folded_for_room_are_not_called_flapping() {
+    let mut world = World::default();
+    for _ in 0..6 {
+        world.register("n", "web", "web-1");
+        world.flap(1, 0);
+        world.now += 80;
+        world.remove(json!({"Node": "n", "ServiceID": "web-1"}), Cause::Deregistration);
+    }
+
+    let entries = world.timeline("web").entries;
+    assert!(entries.iter().any(|entry| entry.count == 2));
+    assert!(entries.iter().all(|entry| entry.event != Event::Flapping));
+}
+
+#[test]
 fn an_absence_ends_a_crash_loop() {
     let mut world = with_web();
     for pause in [0, 0, 0, 0, 90, 0] {

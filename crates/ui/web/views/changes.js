@@ -33,7 +33,7 @@ function status({ Event, Status, PreviousStatus }) {
 
 /** @param {Entry} entry */
 function why({ Event, Description, FirstTime, FirstOutput, Check }) {
-  const label = Event === "flapping" || Event === "removed" ? "Last failure: " : "";
+  const label = FirstTime || Event === "removed" ? "Last failure: " : "";
   return html`${Description}${FirstTime ? `. It began at ${exactly(FirstTime)}` : null}
   ${FirstOutput && FirstOutput !== Check?.Output ? html`<span class="output">First failure: ${FirstOutput}</span>` : null}
   ${Check?.Output ? html`<span class="output">${label}${Check.Output}</span>` : null}`;
