@@ -1,11 +1,16 @@
 //! The numbers of instances of each service, for metrics.
 
+use wire::duration::GoDuration;
 use wire::time::GoTime;
 
 use super::record::View;
-use super::{Cause, Check, Event, Status};
+use super::{Cause, Check, Entry, Event, Status};
 use crate::catalog::{fold, index};
+use crate::health::is_maintenance;
 use crate::{Folded, Index, State};
+
+/// Consul's shortest `DeregisterCriticalServiceAfter` is a minute. The failure reaches the catalog a little later.
+const TIMEOUT_MIN: GoDuration = GoDuration::from_secs(55);
 
 /// The instances of one service, by [`Status`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,7 +64,20 @@ fn has_died(state: &State, service: &Folded, since: GoTime) -> bool {
     state.timelines.entries_of(service).max_by_key(|entry| entry.index).is_some_and(|last| {
         let is_cleanup = last.event == Event::Removed && matches!(last.cause, Cause::Timeout | Cause::NodeLeft);
         let has_crashed = last.check.as_ref().is_some_and(Check::tells_of_crash);
+        let is_planned = last.check.as_ref().is_some_and(|check| is_maintenance(&check.check_id));
+        let has_failed = last.previous_status == Some(Status::Critical) && !is_planned;
 
-        (is_cleanup || has_crashed) && last.previous_status == Some(Status::Critical) && last.time >= since
+        has_failed && last.time >= since && (is_cleanup || has_crashed || may_be_timeout(state, service, last))
     })
+}
+
+/// Consul's agents name neither themselves nor a cause, so only the length of the failure tells.
+fn may_be_timeout(state: &State, service: &Folded, removal: &Entry) -> bool {
+    let is_earlier =
+        |it: &Entry| it.index < removal.index && it.node == removal.node && it.service_id == removal.service_id;
+    let changed = state.timelines.entries_of(service).filter(|it| is_earlier(it)).map(|it| it.time).max();
+
+    removal.cause == Cause::Deregistration
+        && removal.agent.is_empty()
+        && changed.is_some_and(|time| removal.time.since(&time) >= TIMEOUT_MIN)
 }

@@ -308,6 +308,18 @@ fn a_service_that_has_died_is_still_counted_for_a_while() {
 }
 
 #[test]
+fn a_long_failure_at_an_agent_of_consul_is_a_death_and_maintenance_is_none() {
+    for (check, pause, counted) in [("http", 60, 1), ("http", 5, 0), ("_node_maintenance", 60, 0)] {
+        let mut world = with_web();
+        world.check(check, "", "critical", "down");
+        world.now += pause;
+        world.run(Command::Deregister(decode(json!({"Node": "n", "ServiceID": "web-1"}))));
+
+        assert_eq!(service_counts(&world.state, GoTime::ZERO).len(), counted, "{check} {pause}");
+    }
+}
+
+#[test]
 fn slow_flapping_pushes_out_nothing_either() {
     let mut world = with_web();
     world.flap(100, 3600);
