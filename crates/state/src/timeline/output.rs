@@ -59,11 +59,13 @@ pub(super) fn without_credentials(stored: &str) -> String {
 }
 
 fn hide_password(word: &str) -> String {
-    // The limit may have cut the word before its `@`.
-    let end = word.rfind('@').or_else(|| word.strip_suffix('…').map(str::len)).unwrap_or(0);
+    // The limit or a `?` in the password may have cut the word before its `@`.
+    let end = ["@", "?<hidden>", "…"].into_iter().find_map(|mark| word.rfind(mark)).unwrap_or(0);
     let ends_scheme_or_host = |after: &str| {
         let after_port = after.trim_start_matches(|c: char| c.is_ascii_digit());
-        after.starts_with("//") || after_port.len() < after.len() && after_port.starts_with('/')
+        let is_port = after_port.len() < after.len() && after_port.starts_with(['/', '?']);
+        let is_in_ipv6 = after.trim_start_matches(|c: char| c.is_ascii_hexdigit() || c == ':').starts_with(']');
+        after.starts_with("//") || is_port || is_in_ipv6
     };
 
     let colon = word[..end].match_indices(':').map(|(at, _)| at).find(|at| !ends_scheme_or_host(&word[at + 1..]));

@@ -136,6 +136,11 @@ fn shown(entry: &Entry, may: &dyn Authorizer) -> Entry {
 
     entry.first_output = without_credentials(&entry.first_output);
     if let Some(check) = &mut entry.check {
+        // An ID defaults to the name. Others look like `service:web@host`.
+        if check.check_id == check.name {
+            check.check_id = without_credentials(&check.check_id);
+        }
+        check.name = without_credentials(&check.name);
         check.output = without_credentials(&check.output);
     }
     Entry { description: describe(&entry), ..entry }

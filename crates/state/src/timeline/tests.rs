@@ -478,7 +478,9 @@ fn outputs_are_short_and_have_no_credentials() {
 #[test]
 fn no_scheme_or_escape_lets_a_password_through() {
     let cut = format!("{} me:secret-and-more@db", "x".repeat(500));
-    for output in [r"pg:\u002f\u002fme:secret@db", "me:secret@tcp(db:3306)/x", "GET /up?token=secret failed", &cut] {
+    for output in
+        [r"pg:\u002f\u002fme:secret@db", "me:secret@tcp(db:3306)/x", "/up?token=secret", "pg://me:secret?x@db", &cut]
+    {
         let mut world = with_web();
         for status in ["critical", "passing"].repeat(3) {
             world.check("http", "web-1", status, output);
@@ -488,6 +490,12 @@ fn no_scheme_or_escape_lets_a_password_through() {
         assert!(shown.contains("<hidden>") && !shown.contains("secret"), "{shown}");
     }
 
-    let harmless = "12:30:01 bob@example.com: is http://db:8080/@vite up? no, x=1";
+    let mut world = with_web();
+    let check = json!({"Name": "pg://me:secret@db", "Status": "critical", "Output": "down"});
+    world.run(Command::Register(decode(json!({"Node": "n", "SkipNodeUpdate": true, "Check": check}))));
+    let shown = format!("{:?}", world.timeline("web"));
+    assert!(shown.contains("<hidden>") && !shown.contains("secret"), "{shown}");
+
+    let harmless = "12:30:01 bob@example.com: is http://db:8080/@vite up? no, x=1 http://[::1]:80?<hidden>";
     assert_eq!(check_output_for_records(harmless), harmless);
 }
