@@ -1,14 +1,30 @@
-//! Reads the versions of servers from their gossip tags.
+//! Reads the versions of agents from their gossip tags.
+
+use std::collections::BTreeSet;
 
 use cluster::rpc::versions::{Advertised, Version};
 use gossip::serf::consul;
 use gossip::serf::member::{Member, MemberStatus};
 use state::Level;
 
+use crate::Agent;
+
 /// The `build` tag of Curule's first release. Releases of Consul have a commit after the colon.
 const FIRST_CURULE_BUILD: &str = "1.22.0:";
 /// The `build` tag of the release of level 2. That release has no tag for its level.
 const SECOND_CURULE_BUILD: &str = "2.1.0:";
+
+impl Agent {
+    /// The nodes of this datacenter whose agents are Consul, or a release below this level.
+    #[must_use]
+    pub fn nodes_below(&self, level: Level) -> BTreeSet<String> {
+        let members = self.lan_view().unwrap_or_default();
+        let is_below =
+            |member: &&Member| member.tag(consul::CURULE_LEVEL_TAG).parse().map_or(Level::FIRST, Level) < level;
+
+        members.iter().filter(is_below).map(|member| member.name.clone()).collect()
+    }
+}
 
 /// Whether a member is Consul itself.
 pub(crate) fn runs_consul(member: &Member) -> bool {

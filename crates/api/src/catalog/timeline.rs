@@ -2,8 +2,8 @@
 
 use http::HeaderName;
 use server::ReadOptions;
-use state::Index;
-use state::timeline::{ServiceTimeline, VanishedServices};
+use state::timeline::{ServiceTimeline, Timeline, VanishedServices};
+use state::{Index, Level};
 use wire::duration::GoDuration;
 use wire::time::GoTime;
 
@@ -60,5 +60,24 @@ async fn history(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply,
         return Ok(if notes.is_empty() { reply } else { reply.with_header(PARTIAL, &notes) });
     }
     let query = ServiceTimeline { service_name, since };
-    serve_query(api, req, caller, &options, &query, None, |timeline| Ok(Rendered::json(&timeline))).await
+    serve_query(api, req, caller, &options, &query, None, |mut timeline| {
+        if caller.elsewhere.is_none() {
+            note_older_agents(api, &mut timeline);
+        }
+        Ok(Rendered::json(&timeline))
+    })
+    .await
+}
+
+/// Only gossip knows the versions of agents.
+fn note_older_agents(api: &Api, timeline: &mut Timeline) {
+    let older = api.agent.nodes_below(Level::TIMELINE);
+
+    if let Some(entry) = timeline.entries.iter().find(|entry| older.contains(&entry.node)) {
+        timeline.partial = true;
+        timeline.notes.push(format!(
+            "Agents of Consul or of an older Curule, such as {}, do not report changes from a time without a leader.",
+            entry.node
+        ));
+    }
 }

@@ -72,6 +72,9 @@ pub(super) fn check(server: Program, client: Program) {
     if server.program != Consul1_7 {
         assert_eq!(client.agent.get("/v1/catalog/services?filter=Node==passing").json(), json!({"web": []}));
     }
+    if server.program == Curule {
+        a_timeline_with_an_agent_of_consul_is_partial(&server, &client);
+    }
     if client.program == Curule {
         intentions_are_found_by_names(&client);
         requests_that_would_change_their_meaning_are_refused(&client, server.program);
@@ -82,6 +85,14 @@ pub(super) fn check(server: Program, client: Program) {
             500
         });
     }
+}
+
+fn a_timeline_with_an_agent_of_consul_is_partial(server: &Node, client: &Node) {
+    client.write("PUT /v1/agent/service/register", json!({"Name": "watched"}));
+    server.wait_for("/v1/catalog/service/watched", |instances| instances[0].is_object());
+
+    let timeline = server.write("GET /v1/service-history/watched", json!({})).json();
+    assert_eq!(timeline["Partial"], client.program != Curule, "{timeline}");
 }
 
 fn tokens_have_their_permissions(server: &Node, client: &Node) {
