@@ -150,6 +150,29 @@ impl State {
         }
         Ok(doubles)
     }
+
+    /// Like [`State::admit`], for the leader. It returns the members to forget before the join, which would bar their keys.
+    /// A group's member whose name is reused may only be off, and can then return.
+    pub fn namesakes(
+        &self,
+        key: &str,
+        host: &Applicant,
+        invitation: &Invitation,
+        now: i64,
+    ) -> Result<Vec<&Member>, Refusal> {
+        // A forgotten host gossips before it joins again, which makes the last holder of its name seem to run.
+        let has_the_node =
+            self.node_by_name(&host.name).is_some_and(|node| node.id.eq_ignore_ascii_case(&host.node_id));
+        let holder = self.members().find(|other| other.is_called(&host.name) && !other.is_called(&host.node_id));
+
+        match (self.admit(key, host, invitation, now), holder) {
+            (Ok(_), _) if invitation.terms.replace => Ok(Vec::new()),
+            (Err(Refusal::StillRunning(_)), Some(holder)) if has_the_node && !invitation.terms.replace => {
+                Ok(vec![holder])
+            }
+            (result, _) => result,
+        }
+    }
 }
 
 fn check_terms(invitation: &Invitation, name: &str, now: i64) -> Result<(), Refusal> {

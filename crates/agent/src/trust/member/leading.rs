@@ -79,7 +79,7 @@ async fn remove_gone(agent: &Agent, state: &State, gossiped: &[Member], is_rotat
 /// Gossip has refused a successor that came before its name was free. Until it is admitted, its death would go unnoticed.
 fn call_unseen(agent: &Agent, state: &State) {
     let freed: BTreeSet<_> = state.expelled_members().map(|gone| &gone.name).collect();
-    let successors = state.members().filter(|member| freed.contains(&member.name));
+    let successors = state.members().filter(|member| freed.contains(&member.name) || !member.group.is_empty());
     let unseen = successors.filter(|member| state.check_on(&member.name, SERF_HEALTH).is_none());
 
     let addresses = unseen.filter_map(|member| {

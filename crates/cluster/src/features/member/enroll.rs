@@ -159,6 +159,10 @@ impl Endpoint for Enroll {
                 return Ok(Enrolled::Admissible(authority.cluster.clone()));
             }
 
+            for namesake in state.namesakes(&key, &self.host, invitation, now()).unwrap_or_default() {
+                change(server, MemberCommand::Forget(namesake.key.clone())).await?;
+            }
+
             let tokens = state.member_token_ids(&key, new_token_ids);
             let join = Join::new(&authority.datacenter, invitation, key.clone(), self.host.clone(), tokens, now());
             if let Err(error) = change(server, MemberCommand::Join(Box::new(join))).await {
@@ -193,7 +197,7 @@ impl Enroll {
         let voucher = self.voucher.as_ref().ok_or_else(|| state.refusal_of(key))?;
         let invitation = state.invitation(&voucher.id, &voucher.secret)?;
 
-        state.admit(key, &self.host, invitation, now()).map(|_| invitation)
+        state.namesakes(key, &self.host, invitation, now()).map(|_| invitation)
     }
 
     async fn renew(self, server: &LocalServer, key: String, shown: Certificate) -> Result<Enrolled, Error> {

@@ -152,6 +152,23 @@ fn a_group_loses_no_permission_silently() {
 }
 
 #[test]
+fn a_member_returns_after_another_host_has_used_its_name() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let invitation = founder.invite(&["-group=web", "-uses=0", "-forget-after=24h", "-service=web"]);
+    let [first, second] = ["web-1"; 2].map(Host::new);
+
+    for (host, is_new) in [(&first, true), (&second, true), (&first, false)] {
+        if is_new {
+            host.set_up("join", &["-wait=1m", &invitation]).unwrap();
+        }
+        let agent = host.start();
+        wait_until("it may register", || register(&agent, "web") == 200);
+        wait_until("gossip has it", || founder.status_of_check("web-1", "serfHealth").as_deref() == Some("passing"));
+        agent.end(Signal::SIGTERM);
+    }
+}
+
+#[test]
 fn a_host_whose_agent_could_not_start_is_not_set_up() {
     for (config, cause) in [
         (r#"client_addr = "192.0.2.1""#, "client_addr"),
