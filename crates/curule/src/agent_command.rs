@@ -233,6 +233,7 @@ impl Running {
         let tasks = initial_config::compile(&runtime, &node_id)?;
         check_protocol_version(runtime.merged.integer("protocol"))?;
         let role = Role::start(&runtime, &node_id, tasks, &identities).await?;
+        member::note_start(&runtime).await;
         register_configured(role.agent(), &runtime).await?;
         role.agent().set_logbook(&logbook);
         role.agent().start_sync();

@@ -8,11 +8,13 @@
 use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::time::Duration;
 
-use agent::trust::member::{Files, JoinError, Machine, could_join};
+use agent::trust::member::{Files, JoinError, Machine, could_join, is_barred};
 use config::Runtime;
 use net::blocking::DATA_DIRECTORY;
 use state::member::Ticket;
+use tokio::time::timeout;
 
 use super::place::{failed, hand_over};
 use super::{CONNECT_WAIT, RETRY, host, read_invitation};
@@ -23,27 +25,66 @@ const LOG: &str = "agent.cluster";
 const OF_THE_ORIGINAL: [&str; 7] =
     ["services", "checks", "registrations.journal", "removals", "offline", "serf", "node-id"];
 const ASIDE: &str = "copied";
+/// A renamed host must start without servers too.
+const INQUIRY_WAIT: Duration = Duration::from_secs(3);
 
-pub(super) fn this_machine(runtime: &Runtime) -> Machine {
+/// The host from which a data directory comes.
+pub(super) struct Original {
+    pub machine: Machine,
+    node_name: String,
+}
+
+fn this_machine(runtime: &Runtime) -> Machine {
     Machine { host_name: config::Host::of_this_process().hostname, address: runtime.addresses.advertise_lan }
 }
 
-/// The other machine on which this client agent's identity was last used.
-pub(super) async fn original_machine(runtime: &Runtime) -> Result<Option<Machine>, String> {
+/// Records where a client agent's identity is used. A copy keeps the original's record until [`try_to_drop`] has decided.
+pub(super) async fn note_machine(runtime: &Runtime) -> Result<(), String> {
     let files = Files::of(&runtime.data_dir);
-    let (stored, original) = DATA_DIRECTORY.run(move || (files.stored(), files.machine())).await;
+    let machine = this_machine(runtime);
 
-    let is_client = stored?.is_some_and(|stored| !stored.grant.is_server);
-    Ok(original.filter(|original| is_client && original.is_other_than(&this_machine(runtime))))
+    let note = move || match files.machine() {
+        Some(recorded) if recorded.is_other_than(&machine) => Ok(()),
+        _ => files.write_machine(&machine),
+    };
+    DATA_DIRECTORY.run(note).await
+}
+
+/// Call it once the agent has its address. A copy may fail to start, because its configuration has the original's.
+pub(crate) async fn note_start(runtime: &Runtime) {
+    if runtime.is_managed()
+        && !runtime.server
+        && let Err(error) = note_machine(runtime).await
+    {
+        tracing::warn!(target: LOG, error, "a copy of this data directory may take this host's place");
+    }
+}
+
+/// The other machine on which this client agent's identity was last used.
+pub(super) async fn original(runtime: &Runtime, ticket: &Ticket) -> Result<Option<Original>, String> {
+    let files = Files::of(&runtime.data_dir);
+    let (stored, recorded) = DATA_DIRECTORY.run(move || (files.stored(), files.machine())).await;
+    let Some((stored, machine)) = stored?.filter(|stored| !stored.grant.is_server).zip(recorded) else {
+        return Ok(None);
+    };
+
+    // An image may get the address of the host that it was made on. A renamed host looks the same, but is still a member.
+    let own = this_machine(runtime);
+    let asker = host(runtime, &stored.grant.node_id, None);
+    let is_copy = machine.is_other_than(&own)
+        || !machine.host_name.eq_ignore_ascii_case(&own.host_name)
+            && (stored.expelled || timeout(INQUIRY_WAIT, is_barred(&asker, ticket)).await == Ok(true));
+
+    Ok(is_copy.then_some(Original { machine, node_name: stored.grant.name }))
 }
 
 /// Returns whether this host has given up its identity and its node ID, so that it joins with its invitation.
 pub(crate) async fn drop_copied_identity(runtime: &Runtime) -> Result<bool, String> {
-    let Some(original) = original_machine(runtime).await? else { return Ok(false) };
     let Some(ticket) = read_invitation(runtime).await.ok().flatten().filter(|it| !it.is_server) else {
         return Ok(false);
     };
-    tracing::warn!(target: LOG, original = original.host_name, "this data directory comes from another machine");
+    let Some(original) = original(runtime, &ticket).await? else { return Ok(false) };
+    tracing::warn!(target: LOG, original = original.machine.host_name, "this data directory comes from another machine");
 
     // Like any new host, it cannot work until the servers admit it.
     let mut failures = 0;
@@ -59,12 +100,19 @@ pub(crate) async fn drop_copied_identity(runtime: &Runtime) -> Result<bool, Stri
 }
 
 /// One attempt. A host that the invitation does not admit counts as moved, unless its original still runs.
-pub(super) async fn try_to_drop(runtime: &Runtime, original: &Machine, ticket: &Ticket) -> Result<bool, JoinError> {
+pub(super) async fn try_to_drop(runtime: &Runtime, original: &Original, ticket: &Ticket) -> Result<bool, JoinError> {
     let id = if runtime.node_id.is_empty() { node_id::random() } else { runtime.node_id.clone() };
     let files = Files::of(&runtime.data_dir);
-    let gossip = SocketAddr::new(original.address, runtime.addresses.serf_lan_advertise.port()).to_string();
+    let gossip = SocketAddr::new(original.machine.address, runtime.addresses.serf_lan_advertise.port()).to_string();
 
-    match could_join(&host(runtime, &id, None), ticket).await {
+    // Under the original's name, it would take that member's place.
+    let admission = if runtime.node_name.eq_ignore_ascii_case(&original.node_name) {
+        Err(JoinError::Final(format!("it still has the node name {:?}. Choose another with -node", runtime.node_name)))
+    } else {
+        could_join(&host(runtime, &id, None), ticket).await
+    };
+
+    match admission {
         Ok(()) => {
             let data_dir = runtime.data_dir.clone();
             DATA_DIRECTORY.run(move || set_aside(&data_dir).and_then(|()| files.remove_copied())).await?;
@@ -73,13 +121,15 @@ pub(super) async fn try_to_drop(runtime: &Runtime, original: &Machine, ticket: &
         Err(JoinError::Final(error)) if net::dial::tcp(&gossip, Some(CONNECT_WAIT)).await.is_ok() => {
             Err(JoinError::Final(format!(
                 "this data directory is a copy from {}, where an agent still runs at {gossip}. This host cannot join as \
-                 itself: {error}. Give it a new invitation. If it has only moved, delete machine.json in {}",
-                original.host_name,
+                 itself: {error}. It needs its own name and an open invitation. If it has only moved, delete machine.json in {}",
+                original.machine.host_name,
                 files.dir.display()
             )))
         }
         Err(JoinError::Final(error)) => {
             tracing::warn!(target: LOG, error, "this host cannot join as itself, so it keeps the identity. Stop it if it is a copy");
+            let machine = this_machine(runtime);
+            DATA_DIRECTORY.run(move || files.write_machine(&machine)).await?;
             Ok(false)
         }
         Err(error) => Err(error),

@@ -12,7 +12,7 @@ use go::flags::{Flag, Kind};
 use state::member::{Grant, Ticket, TicketError, key_id};
 
 use super::CONNECT_WAIT;
-use super::copied::{original_machine, this_machine, try_to_drop};
+use super::copied::{note_machine, original, try_to_drop};
 use super::place::{FLAGS, Part, Place, block_on};
 
 /// Far more than an invitation with all its addresses.
@@ -53,11 +53,16 @@ fn join(invocation: &mut Invocation<'_>, ticket: &Ticket) -> Result<(), JoinErro
 
     // An invitation with a name is for that member, also on another machine.
     let is_open = !ticket.is_server && ticket.node.is_empty();
-    if let Some(original) = block_on(original_machine(&place.runtime))?.filter(|_| is_open)
-        && patiently(invocation, |_| block_on(try_to_drop(&place.runtime, &original, ticket)))?
-    {
-        invocation.io.say(format_args!("This is a copy of {}, and joins as itself.\n", original.host_name));
-        place = Place::new(invocation, &part)?;
+    if is_open && let Some(original) = block_on(original(&place.runtime, ticket))? {
+        let source = &original.machine.host_name;
+        if patiently(invocation, |_| block_on(try_to_drop(&place.runtime, &original, ticket)))? {
+            invocation.io.say(format_args!("This is a copy of {source}, and joins as itself.\n"));
+            place = Place::new(invocation, &part)?;
+        } else {
+            invocation.io.complain(format_args!(
+                "Warning: this host keeps the identity of {source}, as if it had moved. A copy needs an empty data directory.\n"
+            ));
+        }
     }
 
     let former = place.files().stored()?.filter(|stored| !stored.expelled).map(|stored| stored.grant);
@@ -69,9 +74,8 @@ fn join(invocation: &mut Invocation<'_>, ticket: &Ticket) -> Result<(), JoinErro
     if is_used && grant.may_be_forgotten {
         place.files().write_invitation(ticket)?;
     }
-    // A copy that repeats this command must still notice at its start that it is one.
-    if !grant.is_server && place.files().machine().is_none() {
-        place.files().write_machine(&this_machine(&place.runtime))?;
+    if !grant.is_server {
+        block_on(note_machine(&place.runtime))?;
     }
     if grant.may_be_forgotten && !place.has_file_with_name() {
         place.leave_name_to_host();

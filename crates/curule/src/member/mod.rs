@@ -21,7 +21,7 @@ use serde_json::json;
 use state::member::{Addresses, Applicant, Grant, Ticket};
 
 pub(crate) use self::access::{keeps_default_token_local, offer_access, own_ips};
-pub(crate) use self::copied::drop_copied_identity;
+pub(crate) use self::copied::{drop_copied_identity, note_start};
 
 pub(crate) const COMMANDS: &[Command] = &[init::INIT, join::JOIN];
 
@@ -90,14 +90,6 @@ pub(crate) async fn open(runtime: &Runtime, node_id: &str, tls: Members) -> Resu
         (None, Some(ticket)) => join_patiently(&host, ticket).await,
         (None, None) => return Err(lacks_identity(&host.files.dir)),
     };
-
-    if !stored.grant.is_server {
-        let files = host.files.clone();
-        let machine = copied::this_machine(runtime);
-        if let Err(error) = DATA_DIRECTORY.run(move || files.write_machine(&machine)).await {
-            tracing::warn!(target: "agent.cluster", error, "a copy of this data directory may take this host's place");
-        }
-    }
 
     let files = host.files.clone();
     let key = DATA_DIRECTORY.run(move || files.key()).await?.ok_or_else(|| lacks_identity(&host.files.dir))?;

@@ -57,6 +57,15 @@ pub async fn could_join(host: &Host, ticket: &Ticket) -> Result<(), JoinError> {
     }
 }
 
+/// Whether the leader says that this host's stored key is barred.
+pub async fn is_barred(host: &Host, ticket: &Ticket) -> bool {
+    let files = host.files.clone();
+    let Ok(Some(key)) = DATA_DIRECTORY.run(move || files.key()).await else { return false };
+    let Ok(visit) = Visit::new(host, ticket, key).await else { return false };
+
+    matches!(visit.ask(true).await, Ok(Enrolled::Refused(Refusal::Expelled)))
+}
+
 /// Returns what is stored afterwards. `before_key` runs once the invitation is known to be good.
 pub async fn join(
     host: &Host,

@@ -31,7 +31,7 @@ use tokio::time::{Instant, timeout_at};
 use wire::msgpack;
 
 pub use self::files::{Files, Machine, Stored};
-pub use self::joining::{JoinError, could_join, join};
+pub use self::joining::{JoinError, could_join, is_barred, join};
 pub use self::leading::{DEFAULT_GOSSIP_PORT, GOSSIP_PORT_KEY, gossip_address};
 use self::owner::Owner;
 use crate::Agent;

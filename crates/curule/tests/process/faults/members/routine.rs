@@ -196,8 +196,7 @@ fn a_copy_that_repeats_the_join_needs_an_invitation_that_admits_it() {
     assert!(original.home.data_dir().join("identity/machine.json").exists());
 
     let dir = copy.home.data_dir();
-    assert_eq!(exit_of(Command::new("cp").arg("-aT").arg(original.home.data_dir()).arg(&dir)).0, 0);
-    fs::write(dir.join("identity/machine.json"), r#"{"HostName": "another", "Address": "127.0.0.9"}"#).unwrap();
+    copy.copy_from(&original, "127.0.0.9");
     let Ok(_original) = TcpListener::bind(("127.0.0.9", copy.gossip_port)) else {
         return conformance::skipped(conformance::Missing::Other("it needs the address 127.0.0.9"));
     };
@@ -207,6 +206,60 @@ fn a_copy_that_repeats_the_join_needs_an_invitation_that_admits_it() {
     assert!(["web-1", "web-2"].iter().all(|name| founder.member(&founder.agent, name).is_some()));
     let machine = fs::read_to_string(dir.join("identity/machine.json")).unwrap();
     assert!(!machine.contains("another"), "its agent would take it for a copy again");
+}
+
+impl Host {
+    /// Takes the data directory of another host, as if that had another host name and this address.
+    fn copy_from(&self, original: &Host, address: &str) {
+        let dir = self.home.data_dir();
+        assert_eq!(exit_of(Command::new("cp").arg("-aT").arg(original.home.data_dir()).arg(&dir)).0, 0);
+
+        let machine = json!({"HostName": "another", "Address": address});
+        fs::write(dir.join("identity/machine.json"), machine.to_string()).expect("the directory is ours");
+    }
+}
+
+#[test]
+fn a_copy_with_the_name_of_its_stopped_original_does_not_replace_it() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let invitation = founder.invite(&["-group=web", "-uses=0"]);
+    let [original, copy] = ["web-1"; 2].map(Host::new);
+    original.set_up("join", &[&invitation]).unwrap();
+    copy.copy_from(&original, "127.0.0.9");
+
+    let (code, said) = copy.try_join(&[&invitation]);
+    assert!(code == 0 && said.contains("keeps the identity of another"), "{said}");
+    assert!(original.try_join(&[&invitation]).1.contains("nothing has changed"));
+}
+
+#[test]
+fn a_copy_joins_as_itself_after_its_agent_has_run() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let invitation = founder.invite(&["-group=web", "-uses=0"]);
+    let [original, copy] = ["web-1", "web-2"].map(Host::new);
+    original.set_up("join", &[&invitation]).unwrap();
+
+    let machine = r#"{"HostName": "another", "Address": "127.0.0.9"}"#;
+    original.home.write("data/identity/machine.json", machine);
+    original.start().crash();
+    assert_eq!(exit_of(Command::new("cp").arg("-aT").arg(original.home.data_dir()).arg(copy.home.data_dir())).0, 0);
+
+    assert!(copy.set_up("join", &[&invitation]).unwrap().contains("joins as itself"));
+}
+
+#[test]
+fn an_image_at_the_address_of_its_retired_builder_joins_as_itself() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let invitation = founder.invite(&["-group=web", "-uses=0"]);
+    let [builder, renamed, image] = ["builder", "web-1", "web-2"].map(Host::new);
+    builder.set_up("join", &[&invitation]).unwrap();
+    for host in [&renamed, &image] {
+        host.copy_from(&builder, "127.0.0.1");
+    }
+    assert_refused(renamed.set_up("join", &[&invitation]), "has joined the cluster with");
+
+    founder.order(&["cluster", "retire", "builder"]).unwrap();
+    assert!(image.set_up("join", &[&invitation]).unwrap().contains("joins as itself"));
 }
 
 #[test]
@@ -343,9 +396,7 @@ fn a_copy_of_a_member_joins_as_itself() {
     assert_eq!(register(&first, "web"), 200);
     first.crash();
 
-    let dir = copy.home.data_dir();
-    assert_eq!(exit_of(Command::new("cp").arg("-aT").arg(original.home.data_dir()).arg(&dir)).0, 0);
-    fs::write(dir.join("identity/machine.json"), r#"{"HostName": "another", "Address": "127.0.0.9"}"#).unwrap();
+    copy.copy_from(&original, "127.0.0.9");
     let _first = original.start();
     let second = copy.start();
 
