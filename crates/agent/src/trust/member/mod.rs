@@ -196,10 +196,14 @@ impl Agent {
     /// Whether a caller at this address may not use the default token. The cluster gives that to the host's own programs.
     #[must_use]
     pub fn withholds_default_token(&self, caller: Option<IpAddr>) -> bool {
-        let Some(membership) = self.shared.membership.get() else { return false };
-        let is_granted = || self.with_own_tokens(|own| membership.has_granted(&own.default));
+        caller.is_some_and(|address| !address.to_canonical().is_loopback()) && self.has_granted_default_token()
+    }
 
-        caller.is_some_and(|address| !address.to_canonical().is_loopback()) && is_granted()
+    /// Whether the default token comes from the cluster, and not from the operator's configuration.
+    #[must_use]
+    pub fn has_granted_default_token(&self) -> bool {
+        let membership = self.shared.membership.get();
+        membership.is_some_and(|membership| self.with_own_tokens(|own| membership.has_granted(&own.default)))
     }
 
     /// Call it when the servers do not know `token`. If it is this host's default token, the leader replaces it.

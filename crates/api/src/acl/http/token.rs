@@ -82,8 +82,14 @@ pub(super) async fn own(api: &Api, req: &Request, caller: &Caller) -> Result<Rep
 async fn show(api: &Api, req: &Request, caller: &Caller, query: TokenRead) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
     let refuse = |text: &'static str| Err(failed(req, Failure::not_found(text)));
+    // With its secret, a member's default token would work from other hosts.
+    let is_granted = crate::http::token(req).is_empty() && api.agent.has_granted_default_token();
+
     serve_query(api, req, caller, &options, &query, None, |TokenAnswer { token, expanded }| {
-        let Some(token) = token else { return refuse("token does not exist: ACL not found") };
+        let Some(mut token) = token else { return refuse("token does not exist: ACL not found") };
+        if is_granted && caller.may.secret() == Some(&token.secret_id) {
+            Arc::make_mut(&mut token).secret_id = Secret::new(acl::secret::HIDDEN);
+        }
         if token.is_expired(wall_clock()) {
             return refuse("token has expired: ACL not found");
         }

@@ -61,6 +61,7 @@ fn a_host_has_rights_on_itself_and_its_programs_see_no_secret() {
     let own = client.get("/v1/agent/self").status(200).json();
     assert_eq!([&own["Config"]["NodeName"], &own["Config"]["Datacenter"]], ["c1", "dc1"]);
     assert!(own.get("DebugConfig").is_none() && own.get("Stats").is_none(), "{own}");
+    assert_eq!(client.get("/v1/acl/token/self").status(200).json()["SecretID"], "<hidden>");
     assert!(host.as_owner(&["info"]).1.contains("agent:read"));
 
     client.put("/v1/agent/check/pass/job", "").status(200);
