@@ -68,13 +68,16 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
 }
 
 /// python-consul ignores `CONSUL_CACERT`. Its library takes one file for all hosts, so that has the public authorities too.
+/// Programs of other shells may be reading the files, so they are replaced whole.
 fn storing_commands(root: &Certificate) -> String {
     let name = state::member::key_id(&root.key_digest());
     format!(
         r#"export CONSUL_CACERT="$HOME/.config/curule/{name:.12}.pem"
 mkdir -p "$HOME/.config/curule"
-printf '%s' '{}' >"$CONSUL_CACERT"
-cat "$CONSUL_CACERT" {} >"$CONSUL_CACERT.bundle" 2>/dev/null || true
+printf '%s' '{}' >"$CONSUL_CACERT.$$"
+cat "$CONSUL_CACERT.$$" {} >"$CONSUL_CACERT.bundle.$$" 2>/dev/null || true
+mv -f "$CONSUL_CACERT.$$" "$CONSUL_CACERT"
+mv -f "$CONSUL_CACERT.bundle.$$" "$CONSUL_CACERT.bundle"
 export REQUESTS_CA_BUNDLE="$CONSUL_CACERT.bundle""#,
         root.pem(),
         SYSTEM_BUNDLES.join(" ")
