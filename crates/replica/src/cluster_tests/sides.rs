@@ -65,6 +65,41 @@ fn restarted_survivor_goes_on_if_it_has_served_beside_the_majority() {
     assert_ne!(pool.replica(ids[2]).identity().side, Side::Out);
 }
 
+/// The majority has returned, and stays out beside the survivor.
+fn returned() -> (Pool, Vec<&'static str>) {
+    let (mut pool, ids) = forked();
+    pool.cut.clear();
+    for [id, other] in [[ids[0], ids[1]], [ids[1], ids[0]]] {
+        restart(&mut pool, id);
+        pool.cut = [number_of(other)].into();
+        pool.pass(2000);
+    }
+
+    pool.cut.clear();
+    (pool, ids)
+}
+
+#[test]
+fn power_cut_does_not_end_the_wait_for_the_survivor() {
+    for (delay_ms, has_ended) in [(0, false), (60_000, false), (310_000, true)] {
+        let (mut pool, ids) = returned();
+        for id in &ids {
+            restart(&mut pool, id);
+        }
+        pool.cut = [number_of(ids[2])].into();
+        pool.pass(delay_ms);
+
+        restart(&mut pool, ids[2]);
+        pool.replica(ids[2]).histories = Histories::new(true, pool.now);
+        pool.cut.clear();
+        pool.pass(8000);
+
+        let majority_leads = ids[..2].iter().any(|id| pool.replica(id).is_leader());
+        assert_eq!(majority_leads, has_ended, "{delay_ms}");
+        assert!(pool.replica(ids[2]).is_leader(), "{delay_ms}");
+    }
+}
+
 #[test]
 fn first_write_of_a_term_is_kept_beside_a_stray_with_the_same_term() {
     let (mut pool, ids) = Pool::started(&THREE);

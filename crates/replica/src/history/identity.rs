@@ -69,7 +69,7 @@ impl Replica {
             || self.histories.departure().is_some_and(|departure| departure.left_out.is_some());
         let has_served = self.histories.has_served;
         let is_dismissed = has_served && (self.histories.is_dismissed || own.dismissed.contains(&self.me));
-        let side = if self.histories.stays_out || is_left_out || is_dismissed || self.is_copy() {
+        let side = if self.histories.stays_out || self.awaits_rival() || is_left_out || is_dismissed || self.is_copy() {
             Side::Out
         } else if self.repair.is_some() || !own.votes(self.me) {
             Side::Unknown

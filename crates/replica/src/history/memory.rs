@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::Departure;
 use super::hello::Account;
+use super::{Departure, REBOOT_NS, is_gone_for_good};
 use crate::leadership::mix;
-use crate::{Configuration, LogStore, Moment, Peer, Replica, StoreError};
+use crate::{Configuration, LogStore, Moment, PEERS_MAX, Peer, Replica, StoreError, number_of};
 
 const STRAYS_MAX: usize = 8;
 
@@ -16,6 +16,10 @@ const STRAYS_MAX: usize = 8;
 pub struct Memory {
     /// The IDs of the histories beside which this one has served, oldest first.
     strays: Vec<u64>,
+    /// The servers of another history that has served, and has writes that this one lacks. This server has stayed out for
+    /// them, and a power cut must not end that. A hello leaves them out.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) awaited: Vec<Peer>,
     /// Only on the disk, while the files of this history are set aside.
     pub(crate) destination: Option<Destination>,
     #[serde(skip_serializing_if = "Abstention::is_over")]
@@ -80,7 +84,7 @@ impl Memory {
     }
 
     pub(crate) fn is_sound(&self) -> bool {
-        self.strays.len() <= STRAYS_MAX
+        self.strays.len() <= STRAYS_MAX && self.awaited.len() <= PEERS_MAX
     }
 
     pub(super) fn has_served_beside(&self, cluster: u64) -> bool {
@@ -163,12 +167,39 @@ impl Replica {
         }
     }
 
-    /// Two histories that have both served wait for an order. A restart must not hand the cluster to the other one.
+    pub(super) fn awaits_rival(&self) -> bool {
+        !self.configuration().memory.awaited.is_empty()
+    }
+
+    /// Call it after the rule has been applied to the rivals.
+    pub(super) fn remember_awaited(&mut self, now: Moment) {
+        let before = &self.configuration().memory.awaited;
+        let histories = &self.histories;
+        let is_settled = |peer: &Peer| {
+            let number = number_of(&peer.id);
+            let is_no_obstacle = !histories.is_rival(number) || !histories.stays_out;
+            histories.has_met(number) && is_no_obstacle || is_gone_for_good(peer, &self.members)
+        };
+        let is_over = histories.has_served || now.since_ns(self.started) > REBOOT_NS || before.iter().any(is_settled);
+
+        let current = histories.rivals().filter(|(_, rival)| rival.is_awaited).take(PEERS_MAX);
+        let current: Vec<_> = current.map(|(peer, _)| peer.clone()).collect();
+        if (is_over || !current.is_empty()) && current != *before {
+            self.node.mut_store().configuration.memory.awaited = current;
+            self.save_lineage();
+        }
+    }
+
+    /// A history that serves beside another waits for an order. A restart must not hand the cluster to the other one.
     pub(super) fn remember_strays(&mut self, own: &Account) {
         let mut memory = own.configuration.memory.clone();
 
-        for (_, rival) in self.histories.rivals().filter(|(_, rival)| own.hello.serves && rival.has_served) {
-            memory.note_stray(rival.account.configuration.cluster);
+        for (_, rival) in self.histories.rivals().filter(|_| own.hello.serves) {
+            // Later images of this history would have its own ID in their memory too.
+            let cluster = rival.account.configuration.cluster;
+            if rival.has_served || cluster != own.configuration.cluster {
+                memory.note_stray(cluster);
+            }
         }
         if memory != own.configuration.memory {
             self.node.mut_store().configuration.memory = memory;

@@ -309,7 +309,7 @@ impl Replica {
     pub(crate) fn holds_back(&self) -> bool {
         let own = self.configuration();
         let is_asking = self.histories.asks_for.is_some() && own.is_sole_voter(self.me);
-        self.histories.stays_out || is_asking || self.abstains()
+        self.histories.stays_out || self.awaits_rival() || is_asking || self.abstains()
     }
 
     /// Whether this cluster may only stand in for one whose servers start later. Agents alone do not make it real.
@@ -334,6 +334,7 @@ impl Replica {
         self.forget_silent_servers(now);
         self.return_if_deserted(now)?;
         self.face_rivals(now)?;
+        self.remember_awaited(now);
         self.end_abstention_if_due(now);
         self.greet(now);
         Ok(())
@@ -506,6 +507,7 @@ impl Replica {
 
         let mut configuration = self.configuration().clone();
         configuration.memory.abstention = Abstention::None;
+        configuration.memory.awaited.clear();
         Account { number: self.me, address: self.settings.address.clone(), configuration, hello }
     }
 
