@@ -99,6 +99,7 @@ impl Pool {
                         "Join cluster completed. Synced with initial agents"
                     );
                     if self.kind() == PoolKind::Lan {
+                        agent.note_retry_join();
                         agent.shared.joined.notify_one();
                     }
                     return;

@@ -158,6 +158,10 @@ pub(crate) struct Pools {
     identity: watch::Sender<Identity>,
     /// What a client agent followed before its restart.
     saved: Pin,
+    /// The gossip addresses of the servers that it used then.
+    last_servers: Vec<SocketAddr>,
+    /// No address of `retry_join` has answered yet.
+    awaits_retry_join: AtomicBool,
     /// The operator has joined this server to another cluster. It announces none until it has a leader.
     hides_cluster: AtomicBool,
 }
@@ -237,6 +241,8 @@ impl Agent {
             migrating: watch::Sender::new(migrating),
             identity: watch::Sender::new(identity),
             saved,
+            last_servers: last_servers.clone(),
+            awaits_retry_join: AtomicBool::new(!settings.lan.join.addresses.is_empty()),
             hides_cluster: AtomicBool::new(false),
         });
         if self.shared.pools.set(Arc::clone(&pools)).is_err() {

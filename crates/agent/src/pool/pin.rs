@@ -9,9 +9,10 @@
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cluster::route::servers::Pin;
+use cluster::route::servers::{Pin, Source};
 use gossip::serf::identity::{Identity, Side};
 use net::blocking::DATA_DIRECTORY;
 use serde::{Deserialize, Serialize};
@@ -95,6 +96,22 @@ impl Agent {
             announced = announcement(followed.borrow().saved.pin);
             self.gossip_identity(announced).await;
         }
+    }
+
+    /// How this agent has come to the server with this gossip address.
+    pub(crate) fn source_of(&self, server: SocketAddr) -> Source {
+        match self.shared.pools.get() {
+            Some(pools) if pools.last_servers.contains(&server) => Source::LastUsed,
+            Some(pools) if pools.awaits_retry_join.load(Ordering::Relaxed) => Source::Gossip,
+            _ => Source::Configuration,
+        }
+    }
+
+    pub(super) fn note_retry_join(&self) {
+        if let Some(pools) = self.shared.pools.get() {
+            pools.awaits_retry_join.store(false, Ordering::Relaxed);
+        }
+        self.shared.servers_changed.notify_one();
     }
 
     fn pin_file(&self) -> Option<PathBuf> {

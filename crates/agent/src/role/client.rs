@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster::Servers;
-use cluster::route::servers::{Candidate, Selection};
+use cluster::route::servers::{Candidate, Selection, Source};
 use futures_util::FutureExt as _;
 use gossip::serf::consul;
 use gossip::serf::identity::{Identity, Side};
@@ -117,7 +117,9 @@ impl Agent {
             self.cluster().versions().follow(&members.iter().filter_map(advertised).collect::<Vec<_>>());
 
             // Calls would be repeated at servers that refuse this host.
-            let candidates = members.iter().filter_map(|member| candidate(member, &self.settings().datacenter));
+            let candidates = members
+                .iter()
+                .filter_map(|member| candidate(member, &self.settings().datacenter, || self.source_of(member.address)));
             servers.choose_among(if self.is_expelled() { Vec::new() } else { candidates.collect() });
 
             let selection = selections.borrow_and_update().clone();
@@ -146,7 +148,7 @@ impl Agent {
     }
 }
 
-fn candidate(member: &Member, datacenter: &str) -> Option<Candidate> {
+fn candidate(member: &Member, datacenter: &str, source: impl FnOnce() -> Source) -> Option<Candidate> {
     let server = consul::server(member).filter(|it| it.datacenter == datacenter && it.status != MemberStatus::Left)?;
     let Identity { cluster, side } = Identity::read(&member.tags);
     let history = match side {
@@ -156,7 +158,7 @@ fn candidate(member: &Member, datacenter: &str) -> Option<Candidate> {
     };
 
     let is_live = server.status != MemberStatus::Failed;
-    Some(Candidate { name: server.name, address: server.address, is_live, cluster, history })
+    Some(Candidate { name: server.name, address: server.address, is_live, cluster, history, source: source() })
 }
 
 fn log_change(before: &Selection, now: &Selection) {
@@ -175,14 +177,14 @@ fn log_change(before: &Selection, now: &Selection) {
         let names: Vec<_> = now.servers.iter().map(|server| server.name.as_str()).collect();
         tracing::info!(target: "agent", servers = names.join(","), "the servers have different histories; using only these");
     }
-    if now.is_home && !before.is_home {
+    if now.pin.has_rival && !before.pin.has_rival {
         tracing::info!(target: "agent", "this agent stays: its history has a leader beside the other");
     }
-    if now.is_home && now.servers.is_empty() && !before.servers.is_empty() {
+    if now.awaits_history && !before.awaits_history {
         tracing::warn!(
             target: "agent",
-            "the servers of this agent's history have failed. It waits 5 minutes before it uses the other history; \
-             `curule force-leave` of one of them ends that"
+            "the servers of this agent's history are off. It waits 5 minutes before it uses another history; \
+             `curule join` ends that"
         );
     }
 }

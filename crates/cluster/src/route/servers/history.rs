@@ -5,6 +5,7 @@
 //! 3. Beside another history, it pings its own. It leaves if no server accepts a connection, or if the operator has
 //!    ordered a join and none has a leader. If one has had a leader, the agent waits for it during a short outage.
 //! 4. An agent that has had several servers waits for them, before it uses an empty one that leads alone.
+//! 5. A starting agent waits for its history too. Another one of its cluster may be a copy, or have old data.
 //!
 //! Not here: the same check on a new connection, before gossip can tell (`strays.rs`).
 
@@ -35,6 +36,9 @@ pub struct Pin {
     pub history: Option<u64>,
     #[serde(default)]
     pub voters: usize,
+    /// It has served beside another history, so the agent waits for it during a short outage.
+    #[serde(default)]
+    pub has_rival: bool,
 }
 
 /// A server that has not left the pool.
@@ -48,6 +52,18 @@ pub struct Candidate {
     pub cluster: Option<u64>,
     /// `None` for Consul, and for a server without a vote.
     pub history: Option<u64>,
+    pub source: Source,
+}
+
+/// Why an agent that has just started may trust a server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Source {
+    /// It has the address of a server that the agent used before its start.
+    LastUsed,
+    /// The agent has joined through its `retry_join`, or has none.
+    Configuration,
+    /// Any member may have found this agent.
+    Gossip,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -56,10 +72,10 @@ pub struct Selection {
     pub servers: Vec<Candidate>,
     /// The live servers have more than one history.
     pub is_divided: bool,
-    /// The agent waits for this history during a short outage.
-    pub is_home: bool,
     /// An empty server is not used yet.
     pub refuses_stand_in: bool,
+    /// Servers of another history are not used yet, because the own ones may reboot.
+    pub awaits_history: bool,
 }
 
 /// A history that has served beside another. A write to the other one would be discarded by the operator's order.
@@ -78,6 +94,8 @@ pub(super) struct Selector {
     /// The history from before the start, and until when it is preferred.
     saved: Option<(u64, Duration)>,
     home: Option<Home>,
+    /// Until when rule 5 holds.
+    starting_until: Option<Duration>,
     /// The servers in use that accept no connection.
     stopped: BTreeSet<SocketAddr>,
     /// When the operator has ordered a join. A pong with a leader ends that.
@@ -88,7 +106,8 @@ pub(super) struct Selector {
 impl Selector {
     pub(super) fn new(pin: Pin, now: Duration) -> Self {
         let saved = pin.history.map(|history| (history, now + STARTING));
-        Selector { selection: Selection { pin, ..Selection::default() }, saved, ..Selector::default() }
+        let starting_until = pin.history.map(|_| now + OUTAGE_MAX);
+        Selector { selection: Selection { pin, ..Selection::default() }, saved, starting_until, ..Selector::default() }
     }
 
     pub(super) fn selection(&self) -> &Selection {
@@ -102,6 +121,7 @@ impl Selector {
     pub(super) fn obey_join(&mut self, now: Duration) {
         self.selection.pin.voters = 0;
         self.ordered_at = Some(now);
+        self.starting_until = None;
         self.home.take_if(|_| self.selection.servers.is_empty());
     }
 
@@ -136,9 +156,7 @@ impl Selector {
         let abandoned = self.selection.pin.history.filter(|_| self.is_abandoned(now));
         let mut live: Vec<_> = self.candidates.iter().filter(|server| server.is_live).cloned().collect();
         let refuses_stand_in = self.refuse_stand_ins(&mut live, now);
-        if self.home.is_some_and(|home| live.iter().all(|server| server.history != Some(home.history))) {
-            live.clear();
-        }
+        let awaits_history = self.await_history(&mut live, now);
         let histories: BTreeSet<_> = live.iter().filter_map(|server| server.history).collect();
 
         let mut pin = self.selection.pin;
@@ -165,7 +183,29 @@ impl Selector {
         self.home.take_if(|home| Some(home.history) == abandoned || !is_divided && histories.contains(&home.history));
 
         let is_home = self.home.is_some_and(|home| pin.history == Some(home.history));
-        self.selection = Selection { pin, servers: live, is_divided, is_home, refuses_stand_in };
+        pin.has_rival = is_home || pin.has_rival && self.starting_until.is_some();
+        self.selection = Selection { pin, servers: live, is_divided, refuses_stand_in, awaits_history };
+    }
+
+    /// The waits of rules 3 and 5. Returns whether it has removed a server.
+    fn await_history(&mut self, live: &mut Vec<Candidate>, now: Duration) -> bool {
+        let pin = self.selection.pin;
+        let is_own = |server: &Candidate| server.history == pin.history;
+        let is_trusted = |server: &Candidate| match server.source {
+            _ if is_own(server) || server.cluster.is_none() || server.cluster != pin.cluster => true,
+            Source::LastUsed => true,
+            Source::Configuration => !pin.has_rival,
+            Source::Gossip => false,
+        };
+        let has_found_voter = live.iter().any(|server| server.history.is_some() && is_trusted(server));
+        self.starting_until.take_if(|until| *until < now || has_found_voter);
+
+        let before = live.len();
+        if self.home.is_some() && !live.iter().any(is_own) {
+            live.clear();
+        }
+        live.retain(|server| self.starting_until.is_none() || is_trusted(server));
+        live.len() < before
     }
 
     /// It counts failed servers too.
@@ -175,8 +215,8 @@ impl Selector {
 
     /// Rule 3.
     fn is_abandoned(&mut self, now: Duration) -> bool {
-        let Selection { servers, is_divided, is_home, .. } = &self.selection;
-        let has_stopped = !is_home && servers.iter().all(|server| self.stopped.contains(&server.address));
+        let Selection { pin, servers, is_divided, .. } = &self.selection;
+        let has_stopped = !pin.has_rival && servers.iter().all(|server| self.stopped.contains(&server.address));
         let is_ordered = self.ordered_at.take_if(|at| *at + ELECTION_MAX <= now).is_some();
 
         *is_divided && (has_stopped || is_ordered)

@@ -26,7 +26,7 @@ pub(crate) use self::datacenters::Datacenter;
 pub use self::datacenters::Datacenters;
 pub use self::detector::{Detector, Effect, Probe, Reply, SLOW, Scope, Tick};
 use self::history::Selector;
-pub use self::history::{Candidate, ELECTION_MAX, Pin, Selection};
+pub use self::history::{Candidate, ELECTION_MAX, Pin, Selection, Source};
 pub(crate) use self::prober::Prober;
 pub use self::prober::{FORWARD_TIMEOUT, PORT_TIMEOUT, PROBE_TIMEOUT};
 pub(crate) use self::strays::{Expected, PeersQuestion, Vetter, Vetting};

@@ -1,16 +1,17 @@
-//! A server is written `name:cluster:history`, and `!` marks a failed one.
+//! A server is written `name:cluster:history`, and `!` marks a failed one. The agent has used `=A` before its start, and
+//! only gossip has told of `?A`.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::{Candidate, ELECTION_MAX, OUTAGE_MAX, Pin, Reply, STARTING, Selector};
+use super::{Candidate, ELECTION_MAX, OUTAGE_MAX, Pin, Reply, STARTING, Selector, Source};
 
 fn address(name: &str) -> SocketAddr {
     ([10, 0, 0, name.as_bytes()[0]], 8300).into()
 }
 
 fn candidate(text: &str) -> Candidate {
-    let mut parts = text.trim_start_matches('!').split(':');
+    let mut parts = text.trim_start_matches(['!', '=', '?']).split(':');
     let name = parts.next().unwrap();
     let mut number = || parts.next()?.parse().ok();
 
@@ -20,6 +21,11 @@ fn candidate(text: &str) -> Candidate {
         is_live: !text.starts_with('!'),
         cluster: number(),
         history: number(),
+        source: match text.as_bytes()[0] {
+            b'=' => Source::LastUsed,
+            b'?' => Source::Gossip,
+            _ => Source::Configuration,
+        },
     }
 }
 
@@ -99,7 +105,7 @@ fn servers_without_a_history_are_used_unless_there_are_two() {
 
 #[test]
 fn an_agent_takes_the_id_of_rebuilt_servers() {
-    let pin = |cluster, history| Pin { cluster: Some(cluster), history: Some(history), voters: 1 };
+    let pin = |cluster, history| Pin { cluster: Some(cluster), history: Some(history), voters: 1, has_rival: false };
 
     assert_eq!(follows(&[("A:1:5", "A"), ("!A:1:5", "")]).pin(), pin(1, 5));
     assert_eq!(follows(&[("A:1:5", "A"), ("A:2:6", "A")]).pin(), pin(2, 6));
@@ -143,6 +149,26 @@ fn an_agent_waits_for_a_history_that_has_served_beside_another() {
     let mut ordered = waiting();
     ordered.selector.obey_join(ordered.now);
     assert_eq!(ordered.after(Duration::ZERO), "C");
+}
+
+#[test]
+fn a_starting_agent_does_not_take_a_copy_or_a_rival_for_its_history() {
+    for (has_rival, pool, used) in [
+        (false, "?B:1:6", ""),
+        (false, "B:1:6", "B"),
+        (false, "?B:2:6", "B"),
+        (true, "B:1:6", ""),
+        (true, "=A:1:6 B:1:6", "AB"),
+        (true, "?A:1:5 B:1:6", "A"),
+    ] {
+        let mut agent = follows(&[("A:1:5", "A"), ("A:1:5 B:1:6", "A")]);
+        agent.hears("A", if has_rival { leads() } else { Reply::PingTimedOut });
+
+        let mut agent = agent.restarted();
+        assert_eq!(agent.sees(pool), used, "{has_rival} {pool}");
+        assert_eq!(agent.after(OUTAGE_MAX / 2), used);
+        assert_ne!(agent.after(OUTAGE_MAX), "");
+    }
 }
 
 #[test]
