@@ -276,7 +276,7 @@ fn another_datacenter_uses_the_larger_side() {
 }
 
 #[test]
-fn the_larger_side_gets_new_servers_and_gets_its_agents_back() {
+fn the_larger_side_gets_new_servers_and_its_agents_wait_for_it() {
     let (large, [(small_home, small)]) = forked();
     let signal = |signal| large.iter().for_each(|(_, server)| server.signal(signal));
     signal(Signal::SIGCONT);
@@ -297,7 +297,8 @@ fn the_larger_side_gets_new_servers_and_gets_its_agents_back() {
     small_home.logged("a larger history of this cluster is serving");
     drop(new);
 
-    wait_until("it follows what is left", || reads(&agent, "small"));
+    home.logged("It waits 5 minutes before it uses another history");
+    assert_eq!(known_servers(&agent), "0");
     signal(Signal::SIGCONT);
     wait_until("it returns", || {
         join(&agent, &large[0].1);
