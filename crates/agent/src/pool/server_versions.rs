@@ -19,11 +19,13 @@ impl Agent {
     #[must_use]
     pub fn nodes_below(&self, level: Level) -> BTreeSet<String> {
         let members = self.lan_view().unwrap_or_default();
-        let is_below =
-            |member: &&Member| member.tag(consul::CURULE_LEVEL_TAG).parse().map_or(Level::FIRST, Level) < level;
-
-        members.iter().filter(is_below).map(|member| member.name.clone()).collect()
+        members.iter().filter(|member| tagged_level(member) < level).map(|member| member.name.clone()).collect()
     }
+}
+
+/// The level in a member's tag. Consul and the first two releases have no such tag, and count as the first level.
+pub(crate) fn tagged_level(member: &Member) -> Level {
+    member.tag(consul::CURULE_LEVEL_TAG).parse().map_or(Level::FIRST, Level)
 }
 
 /// Whether a member is Consul itself.

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use acl::{AllowAll, Authorizer, Need};
 use cluster::features::deregistration::{Announcement, Orders, TakeOrder};
-use gossip::serf::consul::CURULE_LEVEL_TAG;
 use gossip::serf::member::MemberStatus;
 use local::change::Change;
 use server::{ReadMode, ReadOptions};
@@ -17,6 +16,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use crate::Agent;
+use crate::pool::server_versions::tagged_level;
 
 /// The name of the gossip event. Its payload is the ticket, a space and the node. Consul's agents ignore it.
 pub(crate) const EVENT: &str = "curule:deregister";
@@ -68,7 +68,7 @@ impl Agent {
         let Some(member) = member.filter(|member| member.status == MemberStatus::Alive) else {
             return Err("the service's agent is not alive. If it is gone for good, use `force-leave`".to_owned());
         };
-        if member.tag(CURULE_LEVEL_TAG).parse().map_or(Level::FIRST, Level) < Level::HISTORY {
+        if tagged_level(member) < Level::HISTORY {
             return Err("the service's agent runs Consul or an older Curule; deregister the service there".to_owned());
         }
         self.gossip_event(EVENT.to_owned(), format!("{ticket} {}", member.name).into()).await
