@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster::Servers;
-use cluster::route::servers::{Candidate, Selection, Source};
+use cluster::route::servers::{Candidate, Claim, Selection, Source};
 use futures_util::FutureExt as _;
 use gossip::serf::consul;
 use gossip::serf::identity::{Identity, Side};
@@ -17,8 +17,8 @@ use crate::pool::pin::{Followed, Saved};
 use crate::pool::probe::PROBE_INTERVAL;
 use crate::pool::server_versions::advertised;
 
-/// The member list is read this often, even without a change notification.
-const POLL_INTERVAL: Duration = Duration::from_secs(30);
+/// The member list is read this often, even without a change notification. A refused claim causes none.
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a new agent that knows one server waits for the other addresses of `retry_join`.
 const SECOND_SERVER_WAIT: Duration = Duration::from_millis(500);
 /// A server may take connections and still not let the agent join.
@@ -113,6 +113,7 @@ impl Agent {
         let mut up = BTreeSet::new();
 
         loop {
+            let claims: Vec<_> = self.claimants().await.into_iter().filter_map(claim).collect();
             let members = self.lan_view().unwrap_or_default();
             self.cluster().versions().follow(&members.iter().filter_map(advertised).collect::<Vec<_>>());
 
@@ -120,7 +121,7 @@ impl Agent {
             let candidates = members
                 .iter()
                 .filter_map(|member| candidate(member, &self.settings().datacenter, || self.source_of(member.address)));
-            servers.choose_among(if self.is_expelled() { Vec::new() } else { candidates.collect() });
+            servers.choose_among(if self.is_expelled() { Vec::new() } else { candidates.collect() }, &claims);
 
             let selection = selections.borrow_and_update().clone();
             if let Some((answers, id)) = self.cluster().client_answers().zip(selection.pin.cluster) {
@@ -161,6 +162,11 @@ fn candidate(member: &Member, datacenter: &str, source: impl FnOnce() -> Source)
     Some(Candidate { name: server.name, address: server.address, is_live, cluster, history, source: source() })
 }
 
+fn claim(claimant: Member) -> Option<Claim> {
+    let Side::Of(history) = Identity::read(&claimant.tags).side else { return None };
+    consul::server(&claimant).map(|_| Claim { name: claimant.name, history })
+}
+
 fn log_change(before: &Selection, now: &Selection) {
     if before.pin.cluster.is_some() && now.pin.cluster != before.pin.cluster {
         tracing::warn!(target: "agent", "this agent now uses the servers of another cluster, or of a rebuilt one");
@@ -169,6 +175,15 @@ fn log_change(before: &Selection, now: &Selection) {
         tracing::warn!(
             target: "agent",
             "an empty server leads alone. This agent waits 5 minutes for its own servers; `curule join` ends that"
+        );
+    }
+    if now.last_copy.is_some() && now.last_copy != before.last_copy {
+        tracing::warn!(target: "agent", "copies of the servers run with this gossip key. This agent will not use them");
+    }
+    if now.refuses_copy && !before.refuses_copy {
+        tracing::warn!(
+            target: "agent",
+            "a copy of a server has taken its name. This agent waits for the original; `curule join` ends that"
         );
     }
 

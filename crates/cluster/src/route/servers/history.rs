@@ -6,9 +6,11 @@
 //!    ordered a join and none has a leader. If one has had a leader, the agent waits for it during a short outage.
 //! 4. An agent that has had several servers waits for them, before it uses an empty one that leads alone.
 //! 5. A starting agent waits for its history too. Another one of its cluster may be a copy, or have old data.
+//! 6. It uses a known copy of its servers only after the operator's `join`.
 //!
 //! Not here: the same check on a new connection, before gossip can tell (`strays.rs`).
 
+mod copies;
 #[cfg(test)]
 mod tests;
 
@@ -18,6 +20,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::copies::Claim;
+use self::copies::Copies;
 use super::Reply;
 
 /// A restarted agent may hear of another history first. For this long, it returns to the one that it has saved.
@@ -76,6 +80,10 @@ pub struct Selection {
     pub refuses_stand_in: bool,
     /// Servers of another history are not used yet, because the own ones may reboot.
     pub awaits_history: bool,
+    /// Gossip has given the name of a server to its copy.
+    pub refuses_copy: bool,
+    /// The history that was last found to be a copy.
+    pub last_copy: Option<u64>,
 }
 
 /// A history that has served beside another. A write to the other one would be discarded by the operator's order.
@@ -101,6 +109,7 @@ pub(super) struct Selector {
     /// When the operator has ordered a join. A pong with a leader ends that.
     ordered_at: Option<Duration>,
     stand_in_since: Option<Duration>,
+    copies: Copies,
 }
 
 impl Selector {
@@ -114,7 +123,13 @@ impl Selector {
         &self.selection
     }
 
-    pub(super) fn follow(&mut self, candidates: Vec<Candidate>) {
+    /// Whether a rule needs pongs of the servers in use.
+    pub(super) fn wants_pings(&self) -> bool {
+        self.selection.is_divided || self.copies.has_suspects()
+    }
+
+    pub(super) fn follow(&mut self, candidates: Vec<Candidate>, claims: &[Claim]) {
+        self.copies.follow(claims, &candidates, &self.selection.servers);
         self.candidates = candidates;
     }
 
@@ -122,10 +137,15 @@ impl Selector {
         self.selection.pin.voters = 0;
         self.ordered_at = Some(now);
         self.starting_until = None;
+        self.copies = Copies::default();
         self.home.take_if(|_| self.selection.servers.is_empty());
     }
 
     pub(super) fn take_reply(&mut self, server: SocketAddr, reply: Reply, now: Duration) {
+        if matches!(reply, Reply::Pong { leader: Some(_) }) {
+            self.copies.note_serving(server);
+        }
+
         let Selection { pin, servers, is_divided: true, .. } = &self.selection else { return };
         if !servers.iter().any(|used| used.address == server) {
             return;
@@ -155,6 +175,7 @@ impl Selector {
 
         let abandoned = self.selection.pin.history.filter(|_| self.is_abandoned(now));
         let mut live: Vec<_> = self.candidates.iter().filter(|server| server.is_live).cloned().collect();
+        let refuses_copy = live.extract_if(.., |server| self.copies.contains(server)).count() > 0;
         let refuses_stand_in = self.refuse_stand_ins(&mut live, now);
         let awaits_history = self.await_history(&mut live, now);
         let histories: BTreeSet<_> = live.iter().filter_map(|server| server.history).collect();
@@ -184,7 +205,15 @@ impl Selector {
 
         let is_home = self.home.is_some_and(|home| pin.history == Some(home.history));
         pin.has_rival = is_home || pin.has_rival && self.starting_until.is_some();
-        self.selection = Selection { pin, servers: live, is_divided, refuses_stand_in, awaits_history };
+        self.selection = Selection {
+            pin,
+            servers: live,
+            is_divided,
+            refuses_stand_in,
+            awaits_history,
+            refuses_copy,
+            last_copy: self.copies.last(),
+        };
     }
 
     /// The waits of rules 3 and 5. Returns whether it has removed a server.

@@ -1,10 +1,10 @@
 //! A server is written `name:cluster:history`, and `!` marks a failed one. The agent has used `=A` before its start, and
-//! only gossip has told of `?A`.
+//! only gossip has told of `?A`. `a` has the name of `A` at another address.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::{Candidate, ELECTION_MAX, OUTAGE_MAX, Pin, Reply, STARTING, Selector, Source};
+use super::{Candidate, Claim, ELECTION_MAX, OUTAGE_MAX, Pin, Reply, STARTING, Selector, Source};
 
 fn address(name: &str) -> SocketAddr {
     ([10, 0, 0, name.as_bytes()[0]], 8300).into()
@@ -16,7 +16,7 @@ fn candidate(text: &str) -> Candidate {
     let mut number = || parts.next()?.parse().ok();
 
     Candidate {
-        name: name.to_owned(),
+        name: name.to_uppercase(),
         address: address(name),
         is_live: !text.starts_with('!'),
         cluster: number(),
@@ -33,11 +33,12 @@ fn candidate(text: &str) -> Candidate {
 struct Agent {
     selector: Selector,
     now: Duration,
+    claims: Vec<Claim>,
 }
 
 impl Agent {
     fn restarted(self) -> Agent {
-        Agent { selector: Selector::new(self.pin(), self.now), now: self.now }
+        Agent { selector: Selector::new(self.pin(), self.now), ..self }
     }
 
     fn pin(&self) -> Pin {
@@ -52,7 +53,7 @@ impl Agent {
     }
 
     fn sees(&mut self, pool: &str) -> String {
-        self.selector.follow(pool.split_whitespace().map(candidate).collect());
+        self.selector.follow(pool.split_whitespace().map(candidate).collect(), &self.claims);
         self.after(Duration::ZERO)
     }
 
@@ -169,6 +170,42 @@ fn a_starting_agent_does_not_take_a_copy_or_a_rival_for_its_history() {
         assert_eq!(agent.after(OUTAGE_MAX / 2), used);
         assert_ne!(agent.after(OUTAGE_MAX), "");
     }
+}
+
+/// A server of history 6 claims the name of A, and A then gives this reply.
+fn after_claim(reply: Reply) -> Agent {
+    let mut agent = follows(&[("A:1:5 B:1:5", "AB")]);
+    agent.claims = vec![Claim { name: "A".into(), history: 6 }];
+    agent.sees("A:1:5 B:1:5");
+    assert!(agent.selector.wants_pings());
+
+    agent.hears("A", reply);
+    agent.claims.clear();
+    agent
+}
+
+#[test]
+fn an_agent_uses_a_copy_of_its_servers_only_by_an_order() {
+    let waiting = || {
+        let mut agent = after_claim(leads());
+        assert_eq!(agent.sees("a:1:6 b:1:6"), "");
+        assert_eq!(agent.after(2 * OUTAGE_MAX), "");
+        agent
+    };
+
+    assert_eq!(waiting().sees("A:1:5 b:1:6"), "A");
+    assert_eq!(waiting().sees("A:1:7 b:1:6"), "A", "a recovery beside the copy");
+
+    let mut ordered = waiting();
+    ordered.selector.obey_join(ordered.now);
+    assert_eq!(ordered.after(Duration::ZERO), "AB");
+}
+
+#[test]
+fn a_recovery_at_new_addresses_is_no_copy() {
+    assert_eq!(after_claim(Reply::PingRefused).sees("a:1:6 b:1:6"), "AB");
+    assert_eq!(after_claim(Reply::Pong { leader: None }).sees("a:1:6 b:1:6"), "AB");
+    assert_eq!(after_claim(leads()).sees("a:1:6 B:1:6"), "AB");
 }
 
 #[test]
