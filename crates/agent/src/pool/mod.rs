@@ -20,7 +20,7 @@ mod rejoin;
 pub(crate) mod server_versions;
 mod tags;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -164,6 +164,8 @@ pub(crate) struct Pools {
     awaits_retry_join: AtomicBool,
     /// The operator has joined this server to another cluster. It announces none until it has a leader.
     hides_cluster: AtomicBool,
+    /// The members from before a `join` moved this client agent to another cluster.
+    left_behind: parking_lot::Mutex<BTreeSet<SocketAddr>>,
 }
 
 /// Events that the pools send to the agent.
@@ -242,6 +244,7 @@ impl Agent {
             identity: watch::Sender::new(identity),
             saved,
             last_servers: last_servers.clone(),
+            left_behind: parking_lot::Mutex::default(),
             awaits_retry_join: AtomicBool::new(!settings.lan.join.addresses.is_empty()),
             hides_cluster: AtomicBool::new(false),
         });
@@ -442,10 +445,20 @@ impl Agent {
             self.appear_as(migrating).await;
         }
 
+        let before = pools.lan.view();
         pools.lan.give_up_members().await;
         let joined = self.join_lan(address).await;
+        if joined.is_ok() && self.cluster().server().is_none() {
+            *pools.left_behind.lock() = before.iter().map(|member| member.address).collect();
+        }
         pools.hides_cluster.fetch_and(joined.is_ok(), Ordering::Relaxed);
         joined.map_err(|failure| failure.text)
+    }
+
+    /// Whether this member has stayed in the cluster that this agent was ordered to leave. Gossip lists it as failed.
+    pub(crate) fn has_left_behind(&self, member: &gossip::serf::member::Member) -> bool {
+        member.status == MemberStatus::Failed
+            && self.shared.pools.get().is_some_and(|pools| pools.left_behind.lock().contains(&member.address))
     }
 
     /// Marks a failed member as left: in the WAN pool if `wan` is set, otherwise in both pools.

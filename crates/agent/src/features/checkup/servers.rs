@@ -68,6 +68,7 @@ impl Agent {
         let in_use = cluster.servers().and_then(Servers::pick);
         let is_operator = may.allows(Need::read(Resource::Operator));
         let mut known: Vec<_> = members.iter().filter_map(|it| Some((it, consul::any_server(it)?))).collect();
+        known.retain(|(member, _)| !self.has_left_behind(member));
         known.sort_by_key(|(member, _)| member.status != MemberStatus::Alive);
         let calls = known.iter().enumerate().map(|(at, (member, tags))| async move {
             let mut server = described(member, tags);

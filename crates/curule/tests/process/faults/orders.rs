@@ -2,11 +2,12 @@
 
 use std::fs;
 
-use conformance::Agent;
+use conformance::{Agent, json};
 
+use crate::faults::repairs::copy;
 use crate::faults::upkeep::{Server, three, voters, writes};
 use crate::fixture::{FAST, Fixture, client, lan, leading, server, this};
-use crate::harness::{Home, wait_until};
+use crate::harness::{Home, WAIT_TIMEOUT, wait_until, wait_within};
 use crate::netns::in_own_network;
 
 const REFUSAL: &str = "it was removed with remove-peer";
@@ -61,6 +62,9 @@ fn a_join_wins_once_the_own_cluster_has_no_leader() {
     agent.put(join.clone(), "").status(200);
     wait_until("the client agent uses the new server", || has(&agent, "new"));
 
+    let report = agent.get("/v1/operator/doctor").send().text();
+    assert!(report.contains("Findings") && !report.contains("declared it failed"), "{report}");
+
     // A server keeps its files, and waits for a further order.
     last.put(join, "").status(200);
     wait_until("doctor names both histories", || {
@@ -101,5 +105,46 @@ fn a_client_agent_does_not_write_to_an_empty_server_that_stands_in_for_three() {
 
         let _others: Vec<_> = stopped.iter().map(|(_, home)| home.start_alone()).collect();
         wait_until("all have the old data", || has(&agent, "kept") && has(&stand_in, "kept"));
+    });
+}
+
+#[test]
+fn a_client_agent_does_not_move_to_staging_while_production_is_off() {
+    in_own_network(|net| {
+        let nodes = [1, 2, 9].map(|number| net.node(number));
+        let [production, staging] = [0, 1].map(|at| nodes[at].houses(Home::durable().config(FAST).flag("-node=s1")));
+        let home = Home::bare().config(FAST).config(r#"performance { rpc_hold_timeout = "1s" }"#).flag("-node=c1");
+        let data = format!("-data-dir={}", home.data_dir().display());
+        let home = nodes[2].houses(home.flag(data));
+        let agent = home.start_alone();
+        let greet = |server: &Agent| server.put(format!("/v1/agent/join/{}", lan(&agent)), "").send();
+
+        let original = production.start();
+        greet(&original);
+        wait_until("production has a key", || writes(&agent, "first"));
+        original.crash();
+        copy(&production.data_dir(), &staging.data_dir());
+        let original = production.start();
+        wait_until("production is back", || greet(&original).code == 200 && writes(&agent, "production"));
+
+        let id = fs::read_to_string(staging.data_dir().join("node-id")).expect("the server has run");
+        let peers = json!([{"id": id, "address": format!("{}:8300", nodes[1].address())}]);
+        fs::write(staging.data_dir().join("raft/peers.json"), peers.to_string()).expect("the directory is ours");
+        let copied = staging.start();
+        wait_until("the agent knows the copy", || {
+            greet(&copied);
+            home.log().contains("copies of the servers run")
+        });
+
+        original.crash();
+        // Gossip keeps the name of a dead member for 30 s.
+        wait_within(3 * WAIT_TIMEOUT, "the copy has the name", || {
+            greet(&copied);
+            home.log().contains("a copy of a server has taken its name")
+        });
+        assert!(!writes(&agent, "lost"));
+
+        let original = production.start();
+        wait_until("the agent uses production", || greet(&original).code == 200 && has(&agent, "production"));
     });
 }
