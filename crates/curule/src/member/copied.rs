@@ -151,6 +151,6 @@ fn set_aside(data_dir: &Path) -> Result<(), String> {
 
     // Root may run `join`.
     let owner = fs::metadata(data_dir).map_err(|error| failed("open", data_dir, &error))?;
-    hand_over(&aside, &owner).map_err(|error| failed("chown", &aside, &error))?;
+    hand_over(&aside, platform::files::Account::owning(&owner)).map_err(|error| failed("chown", &aside, &error))?;
     platform::files::sync(data_dir).map_err(|error| failed("sync", data_dir, &error))
 }

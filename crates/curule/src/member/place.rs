@@ -17,6 +17,7 @@ use config::sources::Source;
 use config::{Flags, Format, Host, Loaded, Runtime, Sources};
 use go::flags::{Flag, Kind};
 use go::quote;
+use platform::files::Account;
 
 use super::{SECURED, startable};
 use crate::node_id;
@@ -28,6 +29,7 @@ const MANAGED: &str = "  managed = true\n";
 const HTTPS: &str = "\n  # HTTPS on port 8501, with a certificate from the cluster's root.\n  https = true\n";
 const DEFAULT_CONFIG_DIR: &str = "/etc/consul.d";
 const DEFAULT_DATA_DIR: &str = "/opt/consul";
+const SERVICE_USER: &str = "consul";
 
 pub(super) const FLAGS: &[Flag] = &[
     Flag::new(
@@ -104,7 +106,7 @@ impl Place {
         let runtime = startable::checked(load(files.clone())?)?;
         if let Some(user) = user_of_package(&config_dir) {
             files.retain(|file| file.name != path);
-            startable::require_access(&runtime, &files, &user)?;
+            startable::require_access(&runtime, &files, user)?;
         }
 
         let pairs = KEYS.into_iter().zip(identifying(&wanted).into_iter().zip(identifying(&runtime)));
@@ -162,7 +164,7 @@ impl Place {
         Ok(())
     }
 
-    /// Root usually runs the command, and another user the agent. That user owns the parent, or else the package's directory.
+    /// Root usually runs the command, and another user the agent. That user owns the parent, or else is the package's.
     fn make_data_dir(&self) -> Result<(), String> {
         let dir = &self.runtime.data_dir;
         let missing: Vec<_> = dir.ancestors().take_while(|it| !it.as_os_str().is_empty() && !it.exists()).collect();
@@ -170,8 +172,12 @@ impl Place {
 
         // An existing directory is not ours to give away.
         if missing.is_empty() && of_package.is_some() && of_user(dir).is_none() && self.found.1.is_none() {
+            let owner = match of_user(Path::new(DEFAULT_DATA_DIR)) {
+                Some(_) => format!("--reference={DEFAULT_DATA_DIR}"),
+                None => format!("{SERVICE_USER}:"),
+            };
             return Err(format!(
-                "{0} belongs to root, so the service could not use it. Run: chown --reference={DEFAULT_DATA_DIR} {0}",
+                "{0} belongs to root, so the service could not use it. Run: chown {owner} {0}",
                 dir.display()
             ));
         }
@@ -179,7 +185,7 @@ impl Place {
         platform::files::create_own_dirs(dir).map_err(|error| failed("write", dir, &error))?;
         let Some(top) = missing.last() else { return Ok(()) };
         match top.parent().and_then(of_user).or(of_package) {
-            Some(owner) => hand_over(top, &owner).map_err(|error| failed("chown", top, &error)),
+            Some(owner) => hand_over(top, owner).map_err(|error| failed("chown", top, &error)),
             None => Ok(()),
         }
     }
@@ -202,7 +208,7 @@ impl Place {
         let dir = &self.runtime.data_dir;
         let owner = fs::metadata(dir).map_err(|error| failed("open", dir, &error))?;
         for path in [dir.join("node-id"), dir.join(LOCK), dir.join("raft"), self.files().dir] {
-            hand_over(&path, &owner).map_err(|error| failed("chown", &path, &error))?;
+            hand_over(&path, Account::owning(&owner)).map_err(|error| failed("chown", &path, &error))?;
         }
 
         if !self.is_written() {
@@ -228,13 +234,16 @@ impl Place {
 }
 
 /// `None` if it is missing, or belongs to root.
-fn of_user(path: &Path) -> Option<fs::Metadata> {
-    fs::metadata(path).ok().filter(|it| !platform::files::is_of_root(it))
+fn of_user(path: &Path) -> Option<Account> {
+    fs::metadata(path).ok().map(|file| Account::owning(&file)).filter(|owner| !owner.is_root())
 }
 
-/// A file of the service's account, if this is the package's configuration.
-fn user_of_package(config_dir: &Path) -> Option<fs::Metadata> {
-    of_user(Path::new(DEFAULT_DATA_DIR)).filter(|_| config_dir == Path::new(DEFAULT_CONFIG_DIR))
+/// The service's account, if this is the package's configuration.
+fn user_of_package(config_dir: &Path) -> Option<Account> {
+    if config_dir != Path::new(DEFAULT_CONFIG_DIR) {
+        return None;
+    }
+    of_user(Path::new(DEFAULT_DATA_DIR)).or_else(|| Account::named(SERVICE_USER))
 }
 
 /// The agent would call such an address empty, as Consul does.
@@ -335,13 +344,13 @@ fn absolute(path: &str) -> Result<PathBuf, String> {
 }
 
 /// Only root may give files away. For any other user, the agent runs as that user.
-pub(super) fn hand_over(path: &Path, owner: &fs::Metadata) -> io::Result<()> {
+pub(super) fn hand_over(path: &Path, owner: Account) -> io::Result<()> {
     let Some(own) = fs::symlink_metadata(path).ok().filter(|own| !own.is_symlink()) else { return Ok(()) };
     if own.is_dir() {
         fs::read_dir(path)?.try_for_each(|entry| hand_over(&entry?.path(), owner))?;
     }
 
-    match platform::files::copy_owner(path, owner) {
+    match owner.give(path) {
         Err(error) if matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::NotFound) => Ok(()),
         result => result,
     }

@@ -9,6 +9,7 @@ use std::{fs, io};
 use config::runtime::Listen;
 use config::sources::Source;
 use config::{Loaded, Runtime};
+use platform::files::Account;
 
 use crate::{definitions, files, watches};
 
@@ -32,14 +33,14 @@ pub(super) fn checked(loaded: Loaded) -> Result<Runtime, String> {
     files::faults(&without_log).into_iter().next().map_or(Ok(runtime), Err)
 }
 
-/// `user` describes a file of the account that will run the agent.
-pub(super) fn require_access(runtime: &Runtime, sources: &[Source], user: &fs::Metadata) -> Result<(), String> {
+/// `user` will run the agent.
+pub(super) fn require_access(runtime: &Runtime, sources: &[Source], user: Account) -> Result<(), String> {
     let tls = [&runtime.tls.https, &runtime.tls.grpc].into_iter();
     let keys =
         tls.flat_map(|tls| tls.identity.iter().flat_map(|(certificate, key)| [certificate, key]).chain(&tls.ca_file));
     let inputs = sources.iter().map(|source| Path::new(&source.name)).chain(keys.map(PathBuf::as_path));
 
-    let is_closed = |path: &&Path| fs::metadata(path).is_ok_and(|it| platform::files::is_closed_to(&it, user));
+    let is_closed = |path: &&Path| fs::metadata(path).is_ok_and(|it| user.is_denied(&it));
     match inputs.chain(output_directories(runtime)).find(is_closed) {
         Some(path) => Err(format!("the service's user could not use {}. Change its owner or its mode", path.display())),
         None => Ok(()),

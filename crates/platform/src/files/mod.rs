@@ -16,9 +16,9 @@ use std::path::Path;
 use tempfile::NamedTempFile;
 
 pub use self::system::{
-    FileExt, NULL_DEVICE, Syncable, allocate, change_stamp, copy_owner, create_private_dir, forget_cached, identity,
-    identity_at, is_bad_block, is_closed_to, is_of_root, is_out_of_descriptors, is_socket, is_system_directory,
-    link_count, set_mode, set_owner, space, symlink, user_id,
+    Account, FileExt, NULL_DEVICE, Syncable, allocate, change_stamp, copy_owner, create_private_dir, forget_cached,
+    identity, identity_at, is_bad_block, is_out_of_descriptors, is_socket, is_system_directory, link_count, set_mode,
+    set_owner, space, symlink, user_id,
 };
 
 /// Only the owner may read and write it.

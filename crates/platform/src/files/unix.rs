@@ -88,21 +88,46 @@ pub fn set_owner(path: &Path, user: Option<u32>, group: Option<u32>) -> io::Resu
 
 /// Does not follow a symbolic link.
 pub fn copy_owner(path: &Path, like: &Metadata) -> io::Result<()> {
-    std::os::unix::fs::lchown(path, Some(like.uid()), Some(like.gid()))
+    Account::owning(like).give(path)
 }
 
-#[must_use]
-pub fn is_of_root(file: &Metadata) -> bool {
-    file.uid() == 0
+/// A user and a group.
+#[derive(Debug, Clone, Copy)]
+pub struct Account {
+    user: u32,
+    group: u32,
 }
 
-/// Whether the owner of `other` cannot read this file, or write to this directory. That user may be in any group but root's.
-#[must_use]
-pub fn is_closed_to(file: &Metadata, other: &Metadata) -> bool {
-    let for_others = if file.is_dir() { 0o002 } else { 0o004 };
-    let for_group = if file.gid() == 0 && other.gid() != 0 { 0 } else { for_others << 3 };
+impl Account {
+    #[must_use]
+    pub fn owning(file: &Metadata) -> Self {
+        Account { user: file.uid(), group: file.gid() }
+    }
 
-    file.uid() != other.uid() && file.mode() & (for_group | for_others) == 0
+    #[must_use]
+    pub fn named(name: &str) -> Option<Self> {
+        let user = nix::unistd::User::from_name(name).ok()??;
+        Some(Account { user: user.uid.as_raw(), group: user.gid.as_raw() })
+    }
+
+    #[must_use]
+    pub fn is_root(self) -> bool {
+        self.user == 0
+    }
+
+    /// Whether it cannot read this file, or write to this directory. The user may be in any group but root's.
+    #[must_use]
+    pub fn is_denied(self, file: &Metadata) -> bool {
+        let for_others = if file.is_dir() { 0o002 } else { 0o004 };
+        let for_group = if file.gid() == 0 && self.group != 0 { 0 } else { for_others << 3 };
+
+        file.uid() != self.user && file.mode() & (for_group | for_others) == 0
+    }
+
+    /// Makes it the owner. Does not follow a symbolic link.
+    pub fn give(self, path: &Path) -> io::Result<()> {
+        std::os::unix::fs::lchown(path, Some(self.user), Some(self.group))
+    }
 }
 
 /// `None` if there is no such user.

@@ -151,14 +151,34 @@ pub fn user_id(_: &str) -> io::Result<Option<u32>> {
     Err(Feature::UnixSockets.refusal())
 }
 
-#[must_use]
-pub fn is_of_root(_: &Metadata) -> bool {
-    false
-}
+/// A file stays with the account that has made it, so accounts are not told apart.
+#[derive(Debug, Clone, Copy)]
+pub struct Account;
 
-#[must_use]
-pub fn is_closed_to(_: &Metadata, _: &Metadata) -> bool {
-    false
+impl Account {
+    #[must_use]
+    pub fn owning(_: &Metadata) -> Self {
+        Account
+    }
+
+    #[must_use]
+    pub fn named(_: &str) -> Option<Self> {
+        None
+    }
+
+    #[must_use]
+    pub fn is_root(self) -> bool {
+        false
+    }
+
+    #[must_use]
+    pub fn is_denied(self, _: &Metadata) -> bool {
+        false
+    }
+
+    pub fn give(self, _: &Path) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// A copy belongs to the account that has made it.
