@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use agent::trust::member::UNSAVED_TAG;
+use agent::trust::member::{OWN_TOKEN_TAG, UNSAVED_TAG};
 use cluster::features::member::{ClusterStatus, Expel, Invite, Permit, Retire, Revoke, Rotate};
 use serde::de::DeserializeOwned;
 
@@ -86,7 +86,10 @@ async fn status(api: &Api, caller: &Caller) -> Result<Reply, Failure> {
 
         for member in &mut status.members {
             match alive.get(&member.node.to_lowercase()) {
-                Some(gossiped) => member.unsaved = gossiped.tags.contains_key(UNSAVED_TAG),
+                Some(gossiped) => {
+                    member.unsaved = gossiped.tags.contains_key(UNSAVED_TAG);
+                    member.own_default_token = gossiped.tags.contains_key(OWN_TOKEN_TAG);
+                }
                 None => member.unconfirmed = std::mem::take(&mut member.running),
             }
         }

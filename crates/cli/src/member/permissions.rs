@@ -71,7 +71,10 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
     let add = Permissions { services: parsed.list("add-service"), policies: parsed.list("add-policy") };
     let remove = Permissions { services: parsed.list("remove-service"), policies: parsed.list("remove-policy") };
     let holders = if add.is_empty() && remove.is_empty() {
-        let holders = selection.holders(fetch(invocation)?)?;
+        let status = fetch(invocation)?;
+        warn_of_own_tokens(invocation, &selection, &status);
+
+        let holders = selection.holders(status)?;
         selection.require_any(&holders)?;
         holders
     } else {
@@ -102,7 +105,10 @@ fn change(
     for lost in in_use {
         invocation.io.complain(format_args!("The permission was in use: {lost}."));
     }
-    let after = selection.holders(await_members(invocation, selection)?)?;
+    let status = await_members(invocation, selection)?;
+    warn_of_own_tokens(invocation, selection, &status);
+
+    let after = selection.holders(status)?;
     if after == before {
         invocation.io.complain("Nothing has changed.");
     } else if !remove.policies.is_empty() {
@@ -121,6 +127,19 @@ fn change(
         ));
     }
     Ok(after)
+}
+
+fn warn_of_own_tokens(invocation: &mut Invocation<'_>, selection: &Selection, status: &Status) {
+    let members = status.members.iter().filter(|member| selection.has(member) && member.own_default_token);
+    let names: Vec<_> = members.map(|member| member.node.as_str()).collect();
+
+    if !names.is_empty() {
+        invocation.io.complain(format_args!(
+            "Warning: these permissions have no effect on {}, where you have set acl.tokens.default. \
+             Change that token, or remove the setting.",
+            names.join(", ")
+        ));
+    }
 }
 
 fn await_members(invocation: &mut Invocation<'_>, selection: &Selection) -> Result<Status, CommandError> {

@@ -42,6 +42,8 @@ pub struct MemberStatus {
     pub current: bool,
     /// It cannot store its keys, so it would start with older ones. The asked agent sets it, from gossip.
     pub unsaved: bool,
+    /// The operator has set its default token, so its `permissions` have no effect. This comes from gossip too.
+    pub own_default_token: bool,
     pub certificate_expires: Option<GoTime>,
     /// It runs, and three quarters of its certificate's lifetime have passed.
     pub renewal_overdue: bool,
@@ -130,6 +132,7 @@ impl State {
             outside_raft: false,
             current: authority.is_some_and(|authority| authority.generation == member.generation),
             unsaved: false,
+            own_default_token: false,
             certificate_expires: authority.map(|_| GoTime::from_unix(member.expires, 0)),
             renewal_overdue: running && authority.is_some_and(|it| now > member.expires - it.certificate_ttl / 4),
             expelled_at: member.expelled_at.map(|at| GoTime::from_unix(at, 0)),

@@ -41,6 +41,8 @@ use crate::Agent;
 pub(crate) const HINT: &str = "curule:keys";
 /// A member has this gossip tag while it cannot store its grant.
 pub const UNSAVED_TAG: &str = "curule_unsaved";
+/// A member has this gossip tag while the operator's default token replaces the one from the cluster.
+pub const OWN_TOKEN_TAG: &str = "curule_own_token";
 /// For servers that are named without a port.
 const SERVER_PORT: u16 = 8300;
 /// Once the servers have called the default token unknown, requests wait this long for a new one.

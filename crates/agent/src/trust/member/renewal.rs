@@ -24,7 +24,7 @@ use state::member::{Grant, Refusal, is_due, key_id};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::leading::tend_pool;
-use super::{Membership, SERVER_PORT, Stored, UNSAVED_TAG, ask, join, tokens, trust};
+use super::{Membership, OWN_TOKEN_TAG, SERVER_PORT, Stored, UNSAVED_TAG, ask, join, tokens, trust};
 use crate::Agent;
 use crate::node::tokens::Successor;
 use crate::pool::resolve_servers;
@@ -52,6 +52,7 @@ impl Membership {
             () = self.keep_renewed(agent) => {}
             () = self.until_expelled_elsewhere(agent) => {}
             () = self.follow_state(agent) => {}
+            () = announce_own_token(agent) => {}
             () = agent.stopped() => return,
         }
         self.withdraw(agent).await;
@@ -299,6 +300,17 @@ impl Membership {
             }
             sleep(SERVER_TICK).await;
         }
+    }
+}
+
+/// The member's permissions have no effect beside the operator's default token. `cluster permissions` must say so.
+async fn announce_own_token(agent: &Agent) {
+    loop {
+        let token = agent.with_own_tokens(|own| own.default.clone());
+        let tag = if agent.has_granted_default_token() { "" } else { "1" };
+
+        agent.set_own_tag(OWN_TOKEN_TAG, tag.to_owned()).await;
+        agent.default_token_replaced(&token).await;
     }
 }
 

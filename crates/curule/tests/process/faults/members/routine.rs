@@ -132,6 +132,19 @@ fn permissions_change_without_a_restart_and_none_in_use_goes_silently() {
 }
 
 #[test]
+fn permissions_say_where_the_operators_default_token_overrides_them() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    let (_host, client) = founder.add("c1", &[]);
+    let add = ["cluster", "permissions", "-token", &founder.token, "-add-service=api", "c1"];
+    let warns = || founder.host.as_owner(&add).1.contains("no effect on c1");
+    assert!(!warns());
+
+    let own = json!({"Token": "anonymous"});
+    client.put_json("/v1/agent/token/default", &own).header("X-Consul-Token", &founder.token).status(200);
+    wait_until("the command warns", warns);
+}
+
+#[test]
 fn a_group_loses_no_permission_silently() {
     let founder = Founder::new(Host::new("s1"), &[]);
     let (host, client) = founder.add("c1", &["-group=web", "-service=web"]);
