@@ -84,7 +84,7 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
 fn list(invocation: &mut Invocation<'_>) -> Exit {
     const ASKING: &str = "Error querying Consul agent";
     let itself: Itself = invocation
-        .ask(Request::get("/v1/agent/self"), ASKING)?
+        .ask(Request::get("/v1/agent/self").or_as_owner(), ASKING)?
         .json()
         .map_err(|failure| format!("{ASKING}: {failure}"))?;
     const ERROR_PREFIX: &str = "Error getting checks";

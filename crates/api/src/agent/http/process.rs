@@ -19,7 +19,7 @@ pub(super) fn routes() -> Vec<Route> {
             pattern: "/v1/agent/self",
             methods: &["GET"],
             guard: Guard::Handler("agent:read; a managed cluster shows a part without it"),
-            facts: Facts::AGENT.ignoring_tenancy(),
+            facts: Facts::AGENT.ignoring_tenancy().for_owner(),
             handler: |api, req, caller| Box::pin(about(api, req, caller)),
         },
         Route {
