@@ -75,6 +75,12 @@ class Changes(Tests):
         expect(self.view).to_contain_text("This timeline is partial")
         expect(self.view).not_to_contain_text("secret")
 
+    def test_an_empty_list_of_vanished_services_says_that_it_is_partial(self) -> None:
+        headers = {"X-Curule-Partial": "An archive was restored.", "X-Consul-Index": "1"}
+        self.page.route(re.compile("/v1/service-history/"), lambda route: route.fulfill(json=[], headers=headers))
+        self.go("services")
+        expect(self.view).to_contain_text("This list is partial. An archive was restored.")
+
     def test_a_failed_read_is_shown(self) -> None:
         self.page.route(re.compile("/v1/service-history/"), lambda route: route.fulfill(status=501, body="the servers are too old"))
         self.go("services/cache/changes")

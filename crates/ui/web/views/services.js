@@ -92,9 +92,9 @@ class Services extends Filtered {
   vanished() {
     const all = /** @type {Vanished[]} */ (this.data["vanished"] ?? []);
     const found = this.matching(all, ({ Name }) => [Name], () => "removed");
-    if (!found.length) return null;
-
     const notes = this.headers["vanished"]?.get("X-Curule-Partial");
+    if (!found.length && !notes) return null;
+
     const newest = found.toSorted((one, other) => other.Last.Index - one.Last.Index).slice(0, VANISHED_MAX);
     const cells = (/** @type {Vanished} */ { Name, Last }) => [
       html`<a class="name" href=${to("services", Name, "changes")}>${Name}</a>`,
@@ -104,7 +104,7 @@ class Services extends Filtered {
     return html`<section aria-label="Vanished services">
       <h2>Vanished within a week</h2>
       ${notes ? partial(`This list is partial. ${notes}`) : null}
-      ${table(["Service", "When", "Why"], newest, ({ Name }) => Name, cells, "wrapped")}
+      ${found.length ? table(["Service", "When", "Why"], newest, ({ Name }) => Name, cells, "wrapped") : null}
       ${found.length > newest.length ? html`<p class="quiet">These are the latest ${VANISHED_MAX} of ${number(found.length)}. The search finds the others.</p>` : null}
     </section>`;
   }
