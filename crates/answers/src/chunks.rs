@@ -13,6 +13,7 @@ use sha2::{Digest as _, Sha256};
 use state::kv::Octets;
 
 use crate::Digest;
+use crate::patch::Edit;
 
 /// Responses up to this size are one chunk, and are sent whenever the agent lacks them.
 pub const SMALL_BYTES_MAX: usize = 16 << 10;
@@ -53,9 +54,16 @@ impl<'a> Positions<'a> {
     pub fn of(list: &'a [u8]) -> Self {
         Positions(list.as_chunks().0.iter().zip(0..).collect())
     }
+
+    pub(crate) fn piece(&self, digest: &Digest, chunk: impl FnOnce() -> Bytes) -> Piece {
+        match self.0.get(digest) {
+            Some(position) => Piece { old: Some(*position), new: Octets::default() },
+            None => Piece { old: None, new: Octets(chunk()) },
+        }
+    }
 }
 
-fn hash(bytes: &[u8]) -> Digest {
+pub(crate) fn hash(bytes: &[u8]) -> Digest {
     Sha256::digest(bytes).into()
 }
 
@@ -99,11 +107,17 @@ impl Chunked {
 
     /// This response, for a receiver that has these chunks.
     pub fn pieces(&self, known: &Positions<'_>) -> Vec<Piece> {
-        let piece = |(at, digest)| match known.0.get(digest) {
-            Some(position) => Piece { old: Some(*position), new: Octets::default() },
-            None => Piece { old: None, new: Octets(self.chunk(at).unwrap_or_default()) },
-        };
+        let piece = |(at, digest)| known.piece(digest, || self.chunk(at).unwrap_or_default());
         self.digests.iter().enumerate().map(piece).collect()
+    }
+
+    /// The version after these edits. `None` if one of them is out of range.
+    pub fn edited(&self, edits: &[Edit]) -> Option<Self> {
+        let mut pieces: Vec<_> = (0..self.ends.len()).map(|at| Piece { old: Some(at), ..Piece::default() }).collect();
+        for edit in edits {
+            edit.apply(&mut pieces, |new| Piece { old: None, new: Octets(new.clone()) })?;
+        }
+        Chunked::join(&pieces, Some(self))
     }
 
     /// Puts a response together. `None` if a piece refers to a chunk that `old` lacks.

@@ -20,6 +20,7 @@ pub mod file;
 mod io;
 mod kept;
 pub mod outage;
+pub mod patch;
 mod question;
 mod reader;
 mod response;

@@ -2,7 +2,7 @@
 
 use std::any::Any;
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use crate::Digest;
 use crate::chunks::Chunked;
@@ -22,6 +22,7 @@ pub struct Response {
     /// It is the response to a discovery query, and finds nothing.
     pub is_empty: bool,
     renderings: Mutex<VecDeque<Rendered>>,
+    successor: Mutex<Weak<Response>>,
 }
 
 #[derive(Debug)]
@@ -33,7 +34,22 @@ struct Rendered {
 
 impl Response {
     pub fn new(query: Digest, body: impl Into<Arc<Chunked>>, is_empty: bool) -> Arc<Self> {
-        Arc::new(Response { query, body: body.into(), is_empty, renderings: Mutex::default() })
+        Arc::new(Response {
+            query,
+            body: body.into(),
+            is_empty,
+            renderings: Mutex::default(),
+            successor: Mutex::default(),
+        })
+    }
+
+    /// The later version with this hash. The calls of many tokens bring the same patch, and only the first applies it.
+    pub fn successor(&self, digest: &Digest, make: impl FnOnce() -> Option<Arc<Self>>) -> Option<Arc<Self>> {
+        let mut last = self.successor.lock().unwrap_or_else(PoisonError::into_inner);
+        let next = last.upgrade().filter(|next| next.body.digest == *digest).or_else(make)?;
+
+        *last = Arc::downgrade(&next);
+        Some(next)
     }
 
     /// Other readers wait until the result is dropped, so that a response is rendered only once.

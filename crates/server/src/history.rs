@@ -96,8 +96,14 @@ impl Server {
         let published = &self.shared.history;
         published.last_used_ns.store(now().0, Ordering::Relaxed);
         published.is_in_use.store(true, Ordering::Release);
+        self.state_with_short_history()
+    }
+
+    /// The same for a reader that can do without the history. It does not make the history grow.
+    #[must_use]
+    pub fn state_with_short_history(&self) -> (Arc<State>, Arc<History>) {
         let state = self.state();
-        (state, published.history.load_full())
+        (state, self.shared.history.history.load_full())
     }
 
     /// Completes once a state is published after this call.

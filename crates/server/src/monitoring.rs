@@ -53,6 +53,11 @@ pub(crate) fn record_restore(started: Instant) {
 }
 
 impl Server {
+    /// Counts a health query that was answered without being run.
+    pub fn count_health_query(&self, query: &state::catalog::ServiceQuery, is_empty: bool) {
+        self.shared.meters.services.count_in("health", query, is_empty);
+    }
+
     /// Sets the gauges; call it in each interval of the metrics. `alive` has the node IDs of the servers that are alive
     /// in the gossip pool.
     pub async fn report(&self, alive: &[String]) {

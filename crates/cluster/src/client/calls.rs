@@ -145,6 +145,7 @@ fn request(
         reads: call.parts.iter().map(read).collect(),
         wants_large: call.method == Method::Transfer,
         chunks: old.map(|old| Octets::copied(old.list())).unwrap_or_default(),
+        takes_patches: true,
     })
 }
 
@@ -175,14 +176,22 @@ impl Received<'_> {
             |response: &&Arc<Response>| response.body.digest == digest && response.query == part.question.query;
         let known = part.held.iter().chain(&self.joined).find(is_named).cloned();
 
-        let response = known.or_else(|| self.join(&part.question, &digest));
+        let response = known.or_else(|| self.join(part, &digest));
         Ok(response.map_or(Outcome::Named(digest, meta), |response| Outcome::Found(Found { response, meta })))
     }
 
-    fn join(&mut self, question: &Question, digest: &Digest) -> Option<Arc<Response>> {
+    fn join(&mut self, Part { question, held, .. }: &Part, digest: &Digest) -> Option<Arc<Response>> {
         let body = self.reply.bodies.iter().find(|body| *body.digest.0 == *digest)?;
-        let body = Chunked::join(&body.pieces, self.old).filter(|new| new.digest == *digest)?;
-        Some(Arc::clone(self.joined.push_mut(response_to(question, body))))
+        let checked = |new: Chunked| (new.digest == *digest).then(|| response_to(question, new));
+
+        let response = match &body.patch {
+            Some(patch) => {
+                let base = held.iter().find(|old| old.body.digest == *patch.base.0)?;
+                base.successor(digest, || checked(base.body.edited(&patch.edits)?))?
+            }
+            None => checked(Chunked::join(&body.pieces, self.old)?)?,
+        };
+        Some(Arc::clone(self.joined.push_mut(response)))
     }
 }
 

@@ -2,6 +2,7 @@
 
 use acl::Secret;
 use answers::chunks::Piece;
+use answers::patch::Patch;
 use serde::{Deserialize, Serialize};
 use state::Level;
 use state::kv::Octets;
@@ -26,6 +27,8 @@ pub(crate) struct Request {
     pub wants_large: bool,
     /// The hashes of the chunks that the agent has of an earlier large response.
     pub chunks: Octets,
+    /// Older agents cannot apply a [`Patch`], and older servers send none.
+    pub takes_patches: bool,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -76,4 +79,7 @@ pub(crate) struct ReadResult {
 pub(crate) struct Body {
     pub digest: Octets,
     pub pieces: Vec<Piece>,
+    /// In place of the pieces, for a response that the read has named as held.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub patch: Option<Patch>,
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use server::Server;
 
+use super::views::Views;
 use crate::features::backups::{BackupSettings, Backups};
 use crate::features::ca::{Ca, CaSettings};
 use crate::features::coordinates::{CoordinateBatches, Coordinates};
@@ -53,6 +54,7 @@ pub struct Features {
     pub replicator: Arc<Replicator>,
     pub unsynced: Unsynced,
     pub(super) feeds: Arc<Feeds>,
+    pub(super) views: Views,
 }
 
 impl Features {
@@ -80,6 +82,7 @@ impl Features {
             replicator: Arc::new(Replicator::new(server.clone(), Arc::clone(&auth_methods))),
             unsynced: Unsynced::new(server.clone()),
             feeds: Arc::default(),
+            views: Views::default(),
             auth_methods,
             ca,
             server,

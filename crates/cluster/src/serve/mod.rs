@@ -20,6 +20,7 @@ mod shadow;
 mod state_methods;
 #[cfg(test)]
 mod tests;
+mod views;
 
 pub use self::dispatch::Dispatcher;
 pub use self::method::{Call, Method, Methods};

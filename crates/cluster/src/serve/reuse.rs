@@ -4,22 +4,24 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use acl::{Authorizer, Secret};
-use answers::READS_MAX;
-use answers::chunks::{Chunked, Positions, SMALL_BYTES_MAX};
+use answers::chunks::{Chunked, Piece, Positions, SMALL_BYTES_MAX};
+use answers::{Digest, READS_MAX};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
-use server::{CacheableResult, Encoded, ReadMode, ReadOptions, SharedBody};
+use server::{CacheableResult, Encoded, QueryMeta, ReadMode, ReadOptions, Server, SharedBody};
 use state::Index;
+use state::health::HealthServiceNodes;
 use state::kv::Octets;
+use tokio::time::Instant;
 use wire::rpc::Fault;
 
 use super::Call;
 use super::audit::audits_calls;
 use super::serve_query::in_turns;
-use crate::Error;
+use super::views::{View, Viewed};
 use crate::rpc::reuse::{Body, Read, ReadResult, Reply, Request};
-use crate::rpc::unreadable;
+use crate::rpc::{DeclaredQuery as _, unreadable};
+use crate::{Error, Features};
 
 /// Smaller responses are empty. Their index may move without a change that would invalidate them, so they are not cached.
 const CACHED_BYTES_MIN: usize = 32;
@@ -27,6 +29,10 @@ const CACHED_BYTES_MIN: usize = 32;
 const ONE_OFF_BYTES_MAX: usize = 1 << 10;
 /// Once a call has encoded or sent this much, its other reads are left to plain calls.
 const WORK_BYTES_MAX: usize = 8 << 20;
+/// A patch is looked for from this many of the responses that an agent holds.
+const BASES_MAX: usize = 16;
+/// Each watcher's call gets a patch up to this size. An agent fetches a larger one once for all its watchers.
+const SMALL_PATCH_BYTES_MAX: usize = 6 << 10;
 
 pub(crate) async fn answer(call: Call) -> Result<Reply, Error> {
     let (request, options): (Request, _) = (call.read()?, call.options.read_options());
@@ -106,7 +112,7 @@ impl<'a> Batch<'a> {
 
         // The token of a followed response is not new: this server has accepted it before.
         let may_lack_token = read.follows.is_none() && !(server.is_leader() && server.has_caught_up());
-        let may = match &self.last_token {
+        let mut may = match &self.last_token {
             Some((token, may)) if **token == read.token => Arc::clone(may),
             _ => match server.resolve(&read.token).await {
                 // In a call of its own, the read can wait for a new token without holding up the others.
@@ -114,8 +120,21 @@ impl<'a> Batch<'a> {
                 resolved => Arc::clone(&self.last_token.insert((&read.token, resolved?)).1),
             },
         };
+
+        let mut options = options.clone();
+        if self.request.takes_patches
+            && let Some(viewed) = Viewed::of(&*query, server, &*may)
+        {
+            let began = Instant::now();
+            if let Some(result) = Box::pin(self.read_view(read, viewed, &options, may)).await? {
+                return Ok(result);
+            }
+            options = options.after(began.elapsed());
+            may = server.resolve(&read.token).await?;
+        }
+
         let key = cache_key(read);
-        let (answer, basis) = match server.read_shared(&*query, options, &may, Some(&key)).await? {
+        let (answer, basis) = match server.read_shared(&*query, &options, &may, Some(&key)).await? {
             CacheableResult::Kept(encoded) => return Ok(self.name(read, &encoded, options.mode)),
             CacheableResult::Fresh { answer, basis } => (answer, Some(basis)),
             CacheableResult::Uncacheable(answer) => (answer, None),
@@ -134,18 +153,68 @@ impl<'a> Batch<'a> {
         Ok(self.name(read, &encoded, options.mode))
     }
 
+    /// Waits like the query, and answers from its view. `None` if the query must be run after all.
+    async fn read_view(
+        &mut self,
+        read: &Read,
+        query: Viewed,
+        options: &ReadOptions,
+        mut may: Arc<dyn Authorizer>,
+    ) -> Result<Option<ReadResult>, Error> {
+        let Features { server, views, .. } = &*self.call.features;
+        let timer = server.time_call(Some(&HealthServiceNodes::SPEC), Some(options));
+        Server::read_shared(server, &query, options, &may, None).await?;
+        timer.succeeded();
+
+        if !options.min_index.is_zero() {
+            may = server.resolve(&read.token).await?;
+        }
+
+        Ok(views.read(server, &query, &read.args.0, &*may, |View { versions, index, .. }| {
+            let digest = versions.digest();
+            if self.lacks(read, &digest) {
+                let held = read.held.0.as_chunks().0;
+                let patch = versions.patch(&held[..held.len().min(BASES_MAX)]);
+                match patch.filter(|patch| self.request.wants_large || patch.bytes() <= SMALL_PATCH_BYTES_MAX) {
+                    None => self.add_pieces(&digest, versions.bytes(), |known| versions.pieces(known)),
+                    Some(patch) => {
+                        self.work_bytes += patch.bytes();
+                        self.reply.bodies.push(Body {
+                            digest: Octets::copied(&digest),
+                            pieces: Vec::new(),
+                            patch: Some(patch),
+                        });
+                    }
+                }
+            }
+            self.result(&digest, server.meta(*index, options.mode))
+        }))
+    }
+
     /// Names the response to a read, and adds it to the reply if the agent needs it.
     fn name(&mut self, read: &Read, encoded: &Encoded, mode: ReadMode) -> ReadResult {
         let chunked = encoded.body.derived(Chunked::split);
-        let digest = Octets(Bytes::copy_from_slice(&chunked.digest));
-        let is_known = read.held.0.as_chunks().0.contains(&chunked.digest)
-            || self.reply.bodies.iter().any(|body| body.digest == digest);
-        if !is_known && (self.request.wants_large || !chunked.is_large()) {
-            self.work_bytes += chunked.bytes.len() + self.request.chunks.0.len();
-            let pieces = chunked.pieces(&Positions::of(&self.request.chunks.0));
-            self.reply.bodies.push(Body { digest: digest.clone(), pieces });
+        if self.lacks(read, &chunked.digest) {
+            self.add_pieces(&chunked.digest, chunked.bytes.len(), |known| chunked.pieces(known));
         }
-        let meta = self.call.server().meta_of(encoded, mode);
+        self.result(&chunked.digest, self.call.server().meta_of(encoded, mode))
+    }
+
+    /// Whether neither the agent nor the reply has this response.
+    fn lacks(&self, read: &Read, digest: &Digest) -> bool {
+        !read.held.0.as_chunks().0.contains(digest) && !self.reply.bodies.iter().any(|body| *body.digest.0 == *digest)
+    }
+
+    fn add_pieces(&mut self, digest: &Digest, bytes: usize, pieces: impl FnOnce(&Positions<'_>) -> Vec<Piece>) {
+        if self.request.wants_large || bytes <= SMALL_BYTES_MAX {
+            self.work_bytes += bytes + self.request.chunks.0.len();
+            let pieces = pieces(&Positions::of(&self.request.chunks.0));
+            self.reply.bodies.push(Body { digest: Octets::copied(digest), pieces, patch: None });
+        }
+    }
+
+    fn result(&mut self, digest: &Digest, meta: QueryMeta) -> ReadResult {
+        let digest = Octets::copied(digest);
         self.reply.known_leader = meta.known_leader;
         self.reply.last_contact =
             self.reply.last_contact.max(meta.last_contact.as_nanos().try_into().unwrap_or(u64::MAX));

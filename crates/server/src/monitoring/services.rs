@@ -43,7 +43,7 @@ impl ServiceMeter {
         *self.0.write() = HashMap::new();
     }
 
-    fn count_in(&self, api: &str, query: &ServiceQuery, is_empty: bool) {
+    pub(super) fn count_in(&self, api: &str, query: &ServiceQuery, is_empty: bool) {
         let count = |counters: &Counters| {
             counters.queries.iter().for_each(|counter| counter.increment(1));
             if is_empty {

@@ -12,6 +12,7 @@ mod explain;
 pub mod external;
 pub(crate) mod filter;
 mod query;
+mod rows;
 mod secrets;
 mod table;
 pub mod unsynced;
@@ -28,6 +29,7 @@ pub(crate) use self::query::with_checks;
 pub use self::query::{
     ChecksInState, HealthFilter, HealthNodeChecks, HealthServiceChecks, HealthServiceNodes, StateQuery,
 };
+pub use self::rows::{RowKey, Rows};
 pub use self::secrets::hide_secrets;
 pub(crate) use self::secrets::{hide_headers, redact_instances};
 pub(crate) use self::table::Table;

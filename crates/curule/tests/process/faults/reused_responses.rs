@@ -129,6 +129,45 @@ fn every_token_gets_what_the_query_returns_after_any_change() {
 }
 
 #[test]
+fn a_watcher_of_a_large_service_gets_what_its_token_may_see() {
+    let server = server("dc1", "s1", ACL, None);
+    let (_home, client) = client("c1", ACL, std::slice::from_ref(&server));
+    let server = &server.1;
+    let register = |id: usize, name: &str, check: Value| {
+        let service = json!({"ID": format!("s{id}"), "Service": name});
+        let body = json!({"Node": format!("n{}", id % 9), "Address": "127.0.0.9", "Service": service, "Check": check});
+        client.put_json("/v1/catalog/register", &body).header(TOKEN, ROOT).send().code == 200
+    };
+    (0..80).for_each(|id| wait_until("the instance is registered", || register(id, "web", Value::Null)));
+
+    let tokens = [0, 2, 3, 4].map(|at| token(server, &format!("p{at}"), &format!("{ALL} {}", DENIALS[at])));
+    let archive = server.get("/v1/snapshot").header(TOKEN, ROOT).status(200).body;
+    let get = |agent: &Agent, token: &str, mode: &str| {
+        agent.get(format!("/v1/health/service/web?{mode}")).header(TOKEN, token).status(200)
+    };
+
+    let changes: [&dyn Fn(); 6] = [
+        &|| assert!(register(3, "web", json!({"CheckID": "c", "Status": "passing"}))),
+        &|| assert!(register(3, "web", json!({"CheckID": "c", "Status": "critical"}))),
+        &|| assert!(register(4, "Web", Value::Null)),
+        &|| assert!(register(4, "db", Value::Null)),
+        &|| assert!(register(3, "web", json!({"CheckID": "c", "Definition": {"Header": {"Key": ["secret"]}}}))),
+        &|| drop(server.put("/v1/snapshot", &archive).header(TOKEN, ROOT).status(200)),
+    ];
+    for (step, change) in changes.into_iter().enumerate() {
+        let blocking = format!("index={}", get(&client, ROOT, "").find("X-Consul-Index").unwrap());
+        std::thread::scope(|scope| {
+            let watchers = tokens.each_ref().map(|token| scope.spawn(|| get(&client, token, &blocking)));
+            change();
+
+            for (watcher, token) in watchers.into_iter().zip(&tokens) {
+                assert!(seen(&watcher.join().unwrap()) == seen(&get(server, token, "consistent")), "step {step}");
+            }
+        });
+    }
+}
+
+#[test]
 fn a_deleted_token_gets_nothing_that_the_agent_holds() {
     let server = server("dc1", "s1", ACL, None);
     let (_home, client) = client("c1", &ACL.replace(r#""0s""#, r#""1h""#), std::slice::from_ref(&server));
