@@ -135,6 +135,20 @@ impl Deployment {
         self.0.children.iter().map(|child| usage::cpu_time(child.id())).sum()
     }
 
+    pub(super) fn server_cpu_time(&self) -> Result<Duration> {
+        self.0.children[..SERVERS].iter().map(|child| usage::cpu_time(child.id())).sum()
+    }
+
+    /// What the first client agent has received on its open connections to the servers' RPC ports.
+    pub(super) fn client_received_bytes(&self) -> Result<f64> {
+        let filter = format!("src {} and dport = :8300", self.http(0).ip());
+        let listed = Command::new("ss").args(["-Htin", &filter]).output().context("`ss` could not be started")?;
+        let text = String::from_utf8(listed.stdout)?;
+
+        let counts = text.split_whitespace().filter_map(|word| word.strip_prefix("bytes_received:")?.parse().ok());
+        counts.reduce(|sum: f64, count| sum + count).context("`ss` lists no connection to a server")
+    }
+
     /// The CPU time of the first client agent.
     pub(super) fn client_cpu_time(&self) -> Result<Duration> {
         usage::cpu_time(self.0.children[SERVERS].id())

@@ -6,6 +6,7 @@
 mod checks;
 mod deployment;
 mod external;
+mod flap;
 mod proxies;
 mod proxyless;
 pub(crate) mod registrations;
@@ -20,8 +21,19 @@ use crate::row::{HEADING, Row};
 use crate::subject::binary;
 use crate::watchers;
 
-const SCENARIOS: [&str; 10] =
-    ["requests", "tenfold", "rollout", "checks", "hanging", "death", "proxies", "watchers", "external", "proxyless"];
+const SCENARIOS: [&str; 11] = [
+    "requests",
+    "tenfold",
+    "rollout",
+    "flap",
+    "checks",
+    "hanging",
+    "death",
+    "proxies",
+    "watchers",
+    "external",
+    "proxyless",
+];
 /// The peer does not run these.
 const ONLY_OURS: [&str; 2] = ["external", "proxyless"];
 
@@ -70,6 +82,7 @@ async fn measure(scenario: &str, binary: &Path) -> Result<Vec<Figure>> {
         "requests" => requests::cost(binary).await,
         "tenfold" => requests::growth(binary).await,
         "rollout" => rollout::run(binary).await,
+        "flap" => flap::run(binary).await,
         "checks" => checks::cost(binary).await,
         "hanging" => checks::beside_hanging(binary).await,
         "proxies" => proxies::run(binary).await,

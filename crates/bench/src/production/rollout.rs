@@ -1,5 +1,6 @@
 //! A rolling deployment of a service that many applications watch at a client agent, each with its own token.
 
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -21,15 +22,19 @@ const WAVE: usize = 10;
 /// The time for the watchers' queries to reach the servers.
 const SETTLE: Duration = Duration::from_secs(1);
 
-struct Watcher {
+pub(super) struct Watcher {
     connection: Connection,
     token: String,
     index: u64,
 }
 
 impl Watcher {
+    pub(super) async fn open(agent: SocketAddr, token: String) -> Result<Self> {
+        Ok(Watcher { connection: Connection::open(agent).await?, token, index: 0 })
+    }
+
     /// Waits for a newer version of the service.
-    async fn follow(mut self) -> Result<Self> {
+    pub(super) async fn follow(mut self) -> Result<Self> {
         let target = format!("/v1/health/service/web?passing&index={}&wait=300s", self.index);
         self.connection.send(&request_as("GET", &target, &self.token, b"")).await?;
         let (status, index, length) = self.connection.skip().await?;
@@ -48,7 +53,7 @@ pub(super) async fn run(binary: &Path) -> Result<Vec<Figure>> {
         let token =
             admin.put("/v1/acl/token", &json!({"ServiceIdentities": [{"ServiceName": format!("app{at}")}]})).await?;
         let token = token["SecretID"].as_str().context("the token has no secret")?.to_owned();
-        watchers.push(Watcher { connection: Connection::open(deployment.http(0)).await?, token, index: 0 });
+        watchers.push(Watcher::open(deployment.http(0), token).await?);
     }
     // The first response does not block. The first step is not measured either, since it sets up the watches.
     for watcher in std::mem::take(&mut watchers) {
