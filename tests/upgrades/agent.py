@@ -23,12 +23,12 @@ class Agent(LoopbackAgent):
         }
         super().__init__(home, name, address, **usual | config)
 
-    def send(self, method: str, path: str, body: Any = None) -> tuple[int, bytes]:
+    def send(self, method: str, path: str, body: Any = None, token: str = TOKEN) -> tuple[int, bytes]:
         """The status is 0 if no response arrived."""
         connection = http.client.HTTPConnection(self.address, 8500, timeout=40)
         try:
             data = body if body is None or isinstance(body, bytes) else json.dumps(body)
-            connection.request(method, "/v1/" + path, data, {"X-Consul-Token": TOKEN})
+            connection.request(method, "/v1/" + path, data, {"X-Consul-Token": token})
             response = connection.getresponse()
             return response.status, response.read()
         except (OSError, http.client.HTTPException) as error:

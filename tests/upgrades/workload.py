@@ -42,7 +42,7 @@ class Workload:
             self.config_entry: 16, self.intention: 6, self.acl: 9, self.legacy_token: 2, self.query: 3,
             self.autopilot: 1, self.coordinate: 1, self.manual_ips: 1, self.authority: 1, self.feature_gate: 0.3,
             self.peering: 20 if self.peer else 0, self.key_with_ttl: 5, self.key_history: 5,
-            self.expel: 0.3,
+            self.expel: 0.3, self.crash_loop: 1,
         }
         self.dice.choices(list(weights), list(weights.values()))[0]()
 
@@ -142,6 +142,18 @@ class Workload:
         name = f"of-{service}" if service else self.pick(*CHECKS)
         status = self.mostly("passing", "warning", "critical")
         return {"Node": node, "CheckID": name, "Name": name, "Status": status, "ServiceID": service} | variation
+
+    def crash_loop(self) -> None:
+        """Timelines fold these removals, keep their tokens, and hide the password."""
+        description = f"job {self.dice.randrange(12)}"
+        self.agent.put("acl/token", {"Description": description, "Policies": [{"Name": "global-management"}]})
+        accessor = self.one_of("acl/tokens", "Description", description).get("AccessorID")
+        secret = (self.agent.get(f"acl/token/{accessor}") or {}).get("SecretID", "")
+
+        check = self.check("jobs", "job") | {"Status": "critical", "Output": "me:secret@tcp(db)"}
+        instance = {"Node": "jobs", "Address": "127.0.0.1", "Service": {"Service": "job"}, "Check": check}
+        self.agent.send("PUT", "catalog/deregister", {"Node": "jobs"}, secret)
+        self.agent.put("catalog/register", instance)
 
     def register(self) -> None:
         node, service = self.node(), self.service()

@@ -58,8 +58,10 @@ impl Level {
     pub const RECEIPTS: Level = Level(12);
     /// Adds the timelines of services, and changes of the permissions of members.
     pub const TIMELINE: Level = Level(13);
+    /// Adds no commands. Timelines name more tokens, and store no passwords.
+    pub const TIMELINE_TOKENS: Level = Level(14);
     /// The highest level that this version supports. It is the middle number of the version.
-    pub const LATEST: Level = Level::TIMELINE;
+    pub const LATEST: Level = Level::TIMELINE_TOKENS;
 
     /// The command that raises a cluster to this level.
     #[must_use]

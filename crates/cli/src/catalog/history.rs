@@ -1,7 +1,7 @@
 //! `catalog history`: the timeline of a service. Consul has no such command.
 
 use go::flags::{Flag, Kind};
-use state::timeline::{Entry, Event, Status, Timeline, VanishedService};
+use state::timeline::{Cause, Entry, Event, Status, Timeline, VanishedService};
 
 use crate::client::{CLIENT, Failure, Path, Request, SERVER};
 use crate::text::{printable, seconds, table};
@@ -104,7 +104,11 @@ fn what(entry: &Entry) -> String {
         line += &format!(" with {}", go::quote(&entry.first_output));
     }
     if !output.is_empty() {
-        let label = if entry.count > 1 || entry.event == Event::Removed { "; last failure" } else { "" };
+        let label = match entry.cause {
+            _ if entry.count <= 1 && entry.event != Event::Removed => "",
+            Cause::Maintenance => "; last reason",
+            _ => "; last failure",
+        };
         line += &format!("{label}: {}", go::quote(output));
     }
     line

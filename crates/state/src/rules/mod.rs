@@ -69,6 +69,10 @@ pub(crate) enum Rule {
     ExpelledNodeIdsMayReturn,
     /// A restore leaves out the nodes of hosts that are no members any more.
     RestoreDropsFormerMembers,
+    /// A move names its token, and a folded crash loop names those of all its removals.
+    TimelinesNameAllTokens,
+    /// Otherwise, only the credentials of plain URLs are hidden before an entry is stored.
+    TimelinesStoreNoPasswords,
 }
 
 impl Rule {
@@ -101,6 +105,7 @@ impl Rule {
             Rule::GroupsReuseNames | Rule::ExpelledNodeIdsMayReturn | Rule::RestoreDropsFormerMembers => {
                 (Level::TIMELINE, None)
             }
+            Rule::TimelinesNameAllTokens | Rule::TimelinesStoreNoPasswords => (Level::TIMELINE_TOKENS, None),
         }
     }
 }

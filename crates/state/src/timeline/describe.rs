@@ -1,5 +1,6 @@
 //! The sentences that explain entries. The command line and the UI show the same ones.
 
+use super::folding::MORE_TOKENS;
 use super::{Cause, Check, Entry, Event, Status};
 use crate::catalog::SERF_HEALTH;
 use crate::health::NODE_MAINTENANCE;
@@ -9,10 +10,10 @@ pub(super) fn describe(entry: &Entry) -> String {
     match entry.event {
         Event::Registered if entry.address.is_empty() => format!("registered{}", author(entry)),
         Event::Registered => format!("registered at {}{}", entry.address, author(entry)),
-        Event::Address => format!("moved from {} to {}", entry.previous_address, entry.address),
+        Event::Address => format!("moved from {} to {}{}", entry.previous_address, entry.address, author(entry)),
         Event::Status => entry.check.as_ref().map(|check| status(entry.cause, check)).unwrap_or_default(),
         Event::Flapping if entry.has_folded_moves() => {
-            format!("moved {} times, last to {}", entry.count, entry.address)
+            format!("moved {} times, last to {}{}", entry.count, entry.address, author(entry))
         }
         Event::Flapping => {
             let what = match entry.cause {
@@ -21,9 +22,10 @@ pub(super) fn describe(entry: &Entry) -> String {
                 Cause::Check => entry.check.as_ref().map(name).unwrap_or_default(),
                 _ => {
                     return format!(
-                        "removed and registered again {} times; last removal: {}",
+                        "removed and registered again {} times; last removal: {}{}",
                         entry.count / 2,
-                        removal(entry)
+                        removal(entry),
+                        earlier_tokens(entry)
                     );
                 }
             };
@@ -76,4 +78,11 @@ fn author(entry: &Entry) -> String {
         ("", accessor) => format!("{agent} with token {accessor}"),
         (name, _) => format!("{agent} with token {}", go::quote(name)),
     }
+}
+
+fn earlier_tokens(entry: &Entry) -> String {
+    let shown = |token: &String| if token == MORE_TOKENS { "and more".to_owned() } else { go::quote(token) };
+    let tokens: Vec<_> = entry.earlier_tokens.iter().map(shown).collect();
+
+    if tokens.is_empty() { String::new() } else { format!("; tokens of earlier removals: {}", tokens.join(", ")) }
 }

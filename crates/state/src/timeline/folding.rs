@@ -16,6 +16,8 @@ pub(super) const FLAP_CHANGES: usize = 5;
 const FLAP_GAP: GoDuration = GoDuration::from_secs(600);
 /// A longer failure or absence is an outage, and an instance that runs for longer is in no crash loop.
 const BRIEF: GoDuration = GoDuration::from_secs(60);
+const EARLIER_TOKENS_MAX: usize = 8;
+pub(super) const MORE_TOKENS: &str = "…";
 
 /// What an entry is about.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -45,7 +47,7 @@ fn is_failure(entry: &Entry) -> bool {
 }
 
 /// Folds the last entry with those before it, if its subject flaps.
-pub(super) fn fold_latest(entries: &mut Vec<Arc<Entry>>) {
+pub(super) fn fold_latest(entries: &mut Vec<Arc<Entry>>, keeps_tokens: bool) {
     let Some(last) = entries.last().filter(|last| last.event != Event::Removed) else {
         return;
     };
@@ -65,7 +67,7 @@ pub(super) fn fold_latest(entries: &mut Vec<Arc<Entry>>) {
     let run = if is_failure(&entries[run[0]]) { run } else { &run[1..] };
     if run.len() >= FLAP_CHANGES || run.len() > 1 && entries[run[0]].event == Event::Flapping {
         let span = entries[run[0]].start().0..last.index;
-        fold(entries, run);
+        fold(entries, run, is_restart && keeps_tokens);
         entries.retain(|entry| !(is_restart && entry.cause == Cause::Check && span.contains(&entry.index)));
     }
 }
@@ -86,7 +88,7 @@ pub(super) fn fold_oldest(entries: &mut Vec<Arc<Entry>>) -> bool {
     let pairs = (0..entries.len()).rev().filter_map(pair_from);
     let pair = pairs.max_by_key(|[first, _]| changes(*first));
 
-    pair.inspect(|pair| fold(entries, pair)).is_some()
+    pair.inspect(|pair| fold(entries, pair, false)).is_some()
 }
 
 /// Whether a check that was not folded kept the instance critical just before this index. `entries` are all its own.
@@ -114,7 +116,7 @@ pub(super) fn is_down_before(entries: &[&Entry], index: Index) -> bool {
 }
 
 /// Replaces the entries at these ascending positions with one, in the place of the last.
-fn fold(entries: &mut Vec<Arc<Entry>>, positions: &[usize]) {
+fn fold(entries: &mut Vec<Arc<Entry>>, positions: &[usize], keeps_tokens: bool) {
     let [earlier @ .., end] = positions else { return };
     let parts = || positions.iter().map(|at| &*entries[*at]);
     let first = &entries[positions[0]];
@@ -125,8 +127,12 @@ fn fold(entries: &mut Vec<Arc<Entry>>, positions: &[usize]) {
         Event::Flapping => Some(&part.first_output),
         _ => Some(&part.check.as_ref()?.output),
     });
-    let failures = parts().filter(|part| is_failure(part));
-    let worst = failures.max_by_key(|part| part.check.as_ref().and_then(|check| check.status));
+    let failures = || parts().filter(|part| is_failure(part));
+    let basis = if keeps_tokens {
+        with_earlier_tokens(failures())
+    } else {
+        failures().max_by_key(|part| part.check.as_ref().and_then(|check| check.status)).cloned()
+    };
 
     let folded = Entry {
         time: last.time,
@@ -139,11 +145,29 @@ fn fold(entries: &mut Vec<Arc<Entry>>, positions: &[usize]) {
         count: parts().fold(0, |sum, part| part.count.saturating_add(sum)),
         first_time: Some(first_time),
         first_index: Some(first_index),
-        ..worst.unwrap_or(last).clone()
+        ..basis.unwrap_or_else(|| Entry::clone(last))
     };
 
     entries[*end] = Arc::new(folded);
     for at in earlier.iter().rev() {
         entries.remove(*at);
     }
+}
+
+/// The last of these removals, with the tokens of the others.
+fn with_earlier_tokens<'a>(mut removals: impl DoubleEndedIterator<Item = &'a Entry>) -> Option<Entry> {
+    let last = removals.next_back()?;
+    let mut earlier_tokens = Vec::new();
+
+    for token in removals.flat_map(|removal| removal.earlier_tokens.iter().chain([removal.token()])) {
+        if !token.is_empty() && token != last.token() && !earlier_tokens.contains(token) {
+            earlier_tokens.push(token.clone());
+        }
+    }
+    if earlier_tokens.len() > EARLIER_TOKENS_MAX || earlier_tokens.iter().any(|token| token == MORE_TOKENS) {
+        earlier_tokens.retain(|token| token != MORE_TOKENS);
+        earlier_tokens.truncate(EARLIER_TOKENS_MAX);
+        earlier_tokens.push(MORE_TOKENS.to_owned());
+    }
+    Some(Entry { earlier_tokens, ..last.clone() })
 }

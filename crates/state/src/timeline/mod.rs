@@ -163,12 +163,19 @@ pub struct Entry {
     /// The token's name, user or description at that time.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub token_name: String,
+    /// For folded removals, the names or accessors of the earlier tokens. A last `…` stands for further ones.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub earlier_tokens: Vec<String>,
     /// The cause as a sentence. Only responses have it.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub description: String,
 }
 
 impl Entry {
+    fn token(&self) -> &String {
+        if self.token_name.is_empty() { &self.accessor_id } else { &self.token_name }
+    }
+
     fn has_folded_moves(&self) -> bool {
         self.event == Event::Flapping && !self.previous_address.is_empty()
     }

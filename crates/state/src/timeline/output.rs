@@ -1,8 +1,8 @@
 //! A check's output for a timeline or a log, which keep it after the check is gone.
 //!
-//! Invariants: `apply` calls `stored_output`, so its result never changes. Further rules belong into `without_credentials`,
-//! which runs when an entry is read.
+//! Invariants: `apply` calls these functions, so their results never change.
 
+use super::Entry;
 use super::record::shortened;
 
 const OUTPUT_BYTES_MAX: usize = 512;
@@ -40,8 +40,20 @@ pub(super) fn stored_output(output: &str) -> String {
     shortened(&shown, OUTPUT_BYTES_MAX)
 }
 
+pub(super) fn hide_credentials(entry: &mut Entry) {
+    entry.first_output = without_credentials(&entry.first_output);
+    if let Some(check) = &mut entry.check {
+        // An ID defaults to the name. Others look like `service:web@host`.
+        if check.check_id == check.name {
+            check.check_id = without_credentials(&check.check_id);
+        }
+        check.name = without_credentials(&check.name);
+        check.output = without_credentials(&check.output);
+    }
+}
+
 /// Hides `:password@` and `?name=value` in each word, whatever scheme or escapes precede them.
-pub(super) fn without_credentials(stored: &str) -> String {
+fn without_credentials(stored: &str) -> String {
     let is_separator = |c: char| c.is_whitespace() || c == '"';
     let mut shown = String::new();
 

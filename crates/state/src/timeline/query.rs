@@ -8,7 +8,7 @@ use wire::time::GoTime;
 
 use super::describe::describe;
 use super::folding::{FLAP_CHANGES, is_down_before};
-use super::output::without_credentials;
+use super::output::hide_credentials;
 use super::record::View;
 use super::{Entry, Event, Status};
 use crate::catalog::{fold, index, may_read};
@@ -134,15 +134,8 @@ fn shown(entry: &Entry, may: &dyn Authorizer) -> Entry {
         entry.agent.clear();
     }
 
-    entry.first_output = without_credentials(&entry.first_output);
-    if let Some(check) = &mut entry.check {
-        // An ID defaults to the name. Others look like `service:web@host`.
-        if check.check_id == check.name {
-            check.check_id = without_credentials(&check.check_id);
-        }
-        check.name = without_credentials(&check.name);
-        check.output = without_credentials(&check.output);
-    }
+    // It may have been stored at level 13.
+    hide_credentials(&mut entry);
     Entry { description: describe(&entry), ..entry }
 }
 

@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use wire::time::GoTime;
 
-use super::output::stored_output;
+use super::output::{hide_credentials, stored_output};
 use super::{Author, Cause, Check, Entry, Event, Status};
 use crate::catalog::{Instance, Node, SERF_HEALTH, fold, join_host_port};
 use crate::health::{HealthCheck, PROGRAM_RUNS, is_maintenance};
+use crate::rules::Rule;
 use crate::watch::Journal;
 use crate::{Apply, Folded, Index, State, Topic};
 
@@ -28,7 +29,7 @@ pub(crate) fn record(state: &mut State, apply: &mut Apply) {
         let new = stored.map(|_| current);
         match (old, new) {
             (Some(old), Some(new)) if old.instance.name_key == new.instance.name_key => {
-                entries.extend(change(&old, &new));
+                entries.extend(change(state, &old, &new, &author));
             }
             (old, new) => {
                 let is_renamed = new.is_some();
@@ -39,8 +40,12 @@ pub(crate) fn record(state: &mut State, apply: &mut Apply) {
     }
 
     let mut concerns_others = author.gap.is_some();
-    for (service, entry) in entries {
-        concerns_others |= state.timelines.add(&service, Entry { time, index: apply.index, ..entry });
+    let keeps_tokens = state.follows(Rule::TimelinesNameAllTokens);
+    for (service, mut entry) in entries {
+        if state.follows(Rule::TimelinesStoreNoPasswords) {
+            hide_credentials(&mut entry);
+        }
+        concerns_others |= state.timelines.add(&service, Entry { time, index: apply.index, ..entry }, keeps_tokens);
     }
     if let Some(gap) = &author.gap {
         let start = GoTime::from_unix(time.unix_seconds().saturating_sub(gap.seconds.into()), 0);
@@ -163,12 +168,13 @@ fn removal(state: &State, old: &View<'_>, author: &Author, is_renamed: bool) -> 
     (old.instance.service.service.clone(), with_token(entry, state, author))
 }
 
-fn change(old: &View<'_>, new: &View<'_>) -> Option<Named> {
+fn change(state: &State, old: &View<'_>, new: &View<'_>, author: &Author) -> Option<Named> {
     let check = changed_check(old, new);
     let entry = if old.target() == new.target() {
         new.entry(Event::Status, cause_of(&check.as_ref()?.check_id))
     } else {
-        Entry { previous_address: old.address(), ..new.entry(Event::Address, Cause::Registration) }
+        let moved = Entry { previous_address: old.address(), ..new.entry(Event::Address, Cause::Registration) };
+        if state.follows(Rule::TimelinesNameAllTokens) { with_token(moved, state, author) } else { moved }
     };
 
     let entry = Entry { status: Some(new.status()), previous_status: Some(old.status()), check, ..entry };

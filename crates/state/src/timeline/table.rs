@@ -122,7 +122,7 @@ impl Table {
     }
 
     /// Returns whether this has changed the timelines of other services too.
-    pub(super) fn add(&mut self, service: &str, entry: Entry) -> bool {
+    pub(super) fn add(&mut self, service: &str, entry: Entry, keeps_tokens: bool) -> bool {
         let coverage = self.coverage;
         self.coverage.began.get_or_insert(entry.time);
         self.coverage.restored = coverage.restored.map(|time| if time.is_zero() { entry.time } else { time });
@@ -131,7 +131,7 @@ impl Table {
         let known = self.tracks.get(&key).map(|track| Track::clone(track));
         let mut track = known.unwrap_or_else(|| Track { service: service.into(), entries: Vec::new() });
         let now = entry.index;
-        let dropped = track.push(entry);
+        let dropped = track.push(entry, keeps_tokens);
         let entries = self.store(&key, track, dropped);
 
         if entries > PER_SERVICE_MAX {
@@ -266,12 +266,13 @@ impl Track {
             + entry.first_output.len()
             + check
             + author
+            + entry.earlier_tokens.iter().map(String::len).sum::<usize>()
     }
 
     /// Returns the time of the entry that had to be dropped.
-    fn push(&mut self, entry: Entry) -> Option<GoTime> {
+    fn push(&mut self, entry: Entry, keeps_tokens: bool) -> Option<GoTime> {
         self.entries.push(Arc::new(entry));
-        folding::fold_latest(&mut self.entries);
+        folding::fold_latest(&mut self.entries, keeps_tokens);
 
         let has_room = self.entries.len() <= PER_INSTANCE_MAX || folding::fold_oldest(&mut self.entries);
         (!has_room).then(|| self.entries.remove(0).time)

@@ -201,6 +201,43 @@ fn a_crash_loop_is_folded_up_to_its_last_removal() {
 }
 
 #[test]
+fn a_folded_crash_loop_and_a_move_name_their_tokens_from_level_14_on() {
+    let told = |level, tokens: &str| {
+        let mut world = with_web();
+        world.state.level = level;
+        for token in tokens.split(' ') {
+            let author = Some(Box::new(Author { accessor: token.into(), ..Author::default() }));
+            world.run(Command::Deregister(DeregisterRequest { author, ..decode(json!({"Node": "n"})) }));
+            world.register("n", "web", "web-1");
+        }
+        let moved = json!({"Service": "web", "ID": "web-1", "Port": 81});
+        world.run(Command::Register(decode(json!({"Node": "n", "SkipNodeUpdate": true, "Service": moved}))));
+        world.told("web")
+    };
+
+    let [old, new] = [Level::TIMELINE, Level::TIMELINE_TOKENS].map(|level| told(level, "app app app ops app app"));
+    assert_eq!(new[1], format!(r#"{}; tokens of earlier removals: "ops""#, old[1]));
+    assert_eq!(new[2], format!("{} with token accessor", old[2]));
+
+    let many = &told(Level::TIMELINE_TOKENS, "a b c d e f g h i j k a")[1];
+    assert!(many.ends_with(r#"removals: "b", "c", "d", "e", "f", "g", "h", "k", and more"#), "{many}");
+}
+
+#[test]
+fn no_password_is_stored_from_level_14_on() {
+    for (level, is_stored) in [(Level::TIMELINE, true), (Level::TIMELINE_TOKENS, false)] {
+        let mut world = with_web();
+        world.state.level = level;
+        world.check("http", "web-1", "critical", "me:secret@tcp(db:3306)/x");
+        world.remove(json!({"Node": "n"}), Cause::Deregistration);
+
+        let stored = Vec::from_iter(world.state.records().chain(world.state.own_records()));
+        assert_eq!(format!("{stored:?}").contains("me:secret"), is_stored);
+        assert!(!format!("{:?}", world.timeline("web")).contains("secret"));
+    }
+}
+
+#[test]
 fn a_check_counts_from_its_first_result() {
     let mut world = with_web();
     world.check("runs", "web-1", "critical", "");

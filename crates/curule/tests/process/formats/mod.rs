@@ -5,6 +5,7 @@ mod format_1;
 mod format_10;
 mod format_11;
 mod format_12;
+mod format_13;
 mod format_2;
 mod format_3;
 mod format_4;
