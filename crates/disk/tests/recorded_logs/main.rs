@@ -46,6 +46,7 @@ levels! {
     level_11_replays_its_own_log: 11,
     level_12_replays_its_own_log: 12,
     level_13_replays_its_own_log: 13,
+    level_14_replays_its_own_log: 14,
 }
 
 fn replay_level(level: Level) {
