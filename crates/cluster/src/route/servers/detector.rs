@@ -392,8 +392,15 @@ impl Detector {
         for &server in &servers {
             self.ping_if(self.needs_ping(server, now), server, &mut tick);
 
-            let Health { pinged_at, slow_calls, .. } = self.health[&server];
-            let silent_since = pinged_at.map(|pinged_at| pinged_at.max(heard_at(server).unwrap_or_default()));
+            // While an upload delays the ping, the responses to earlier writes show that it makes progress.
+            let heard_at = heard_at(server).unwrap_or_default();
+            let health = self.health.entry(server).or_default();
+            if health.contact >= Contact::Silent {
+                health.silent_since = health.silent_since.max(heard_at);
+            }
+
+            let Health { pinged_at, slow_calls, .. } = *health;
+            let silent_since = pinged_at.map(|pinged_at| pinged_at.max(heard_at));
             let is_slow = silent_since.is_some_and(|since| self.judge_silence(server, since, &mut tick));
             let is_doubtful = is_slow || self.contact(server).is_suspect() || self.is_given_up(server);
             needs_alternative |= slow_calls > 0 && is_doubtful;

@@ -107,6 +107,19 @@ fn an_agent_rebalances_only_to_a_server_that_answers() {
 }
 
 #[test]
+fn a_silence_counts_from_the_last_byte() {
+    let [start, heard, now] = [0, 4, 5].map(Duration::from_secs);
+    let server = servers("a")[0].address;
+    let mut detector = Detector::new(Scope::Lan);
+    detector.begin_waiting(server, true, start);
+    detector.tick(start, |_| None);
+    detector.tick(heard, |_| None);
+
+    detector.tick(now, |_| Some(heard));
+    assert_eq!((detector.contact(server), detector.silent_since(server)), (Contact::Silent, heard));
+}
+
+#[test]
 fn large_clusters_rebalance_more_rarely() {
     let seconds = |(nodes, servers)| [0.0, 1.0].map(|jitter| rebalance_pause(nodes, servers, jitter).as_secs());
 
