@@ -442,14 +442,14 @@ fn a_write_outlasts_a_frozen_follower_and_a_change_of_the_leader() {
         let others = || servers.iter().filter(|server| server.node.address() != servers[used].node.address());
         let next = others().find(|server| !leads(server)).expect("there is a second follower");
         let before = elections_heard(&home);
+        // The first write begins with a read, which would find another server for it.
+        client.put("/v1/kv/first", "v").status(200);
 
         servers[used].process.signal(Signal::SIGSTOP);
         std::thread::scope(|scope| {
-            scope.spawn(|| client.put("/v1/kv/a", "v").expect(200, "true"));
+            scope.spawn(|| client.put("/v1/kv/a?cas=0", "v").expect(200, "true"));
             make_leader(&next.process);
             wait_until("the client hears of the election", || elections_heard(&home) > before);
-
-            servers[used].process.signal(Signal::SIGCONT);
         });
     });
 }
