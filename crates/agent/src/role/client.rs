@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster::Servers;
-use cluster::route::servers::{Candidate, Claim, Selection, Source};
+use cluster::route::servers::{Candidate, Selection, Source};
 use futures_util::FutureExt as _;
 use gossip::serf::consul;
 use gossip::serf::identity::{Identity, Side};
@@ -113,7 +113,7 @@ impl Agent {
         let mut up = BTreeSet::new();
 
         loop {
-            let claims: Vec<_> = self.claimants().await.into_iter().filter_map(claim).collect();
+            let claims = self.claims().await;
             let members = self.lan_view().unwrap_or_default();
             self.cluster().versions().follow(&members.iter().filter_map(advertised).collect::<Vec<_>>());
 
@@ -137,6 +137,8 @@ impl Agent {
             let all = members.iter().filter(|member| consul::server(member).is_some());
             names.extend(all.filter_map(|server| Identity::read(&server.tags).cluster).map(|id| id.to_string()));
             self.note_servers_up(&mut up, names);
+
+            servers.note_copies(self.ban_copies(&selection, &members).await);
 
             members_before = members.len();
             before = selection;
@@ -162,11 +164,6 @@ fn candidate(member: &Member, datacenter: &str, source: impl FnOnce() -> Source)
     Some(Candidate { name: server.name, address: server.address, is_live, cluster, history, source: source() })
 }
 
-fn claim(claimant: Member) -> Option<Claim> {
-    let Side::Of(history) = Identity::read(&claimant.tags).side else { return None };
-    consul::server(&claimant).map(|_| Claim { name: claimant.name, history })
-}
-
 fn log_change(before: &Selection, now: &Selection) {
     if before.pin.cluster.is_some() && now.pin.cluster != before.pin.cluster {
         tracing::warn!(target: "agent", "this agent now uses the servers of another cluster, or of a rebuilt one");
@@ -177,14 +174,8 @@ fn log_change(before: &Selection, now: &Selection) {
             "an empty server leads alone. This agent waits 5 minutes for its own servers; `curule join` ends that"
         );
     }
-    if now.last_copy.is_some() && now.last_copy != before.last_copy {
-        tracing::warn!(target: "agent", "copies of the servers run with this gossip key. This agent will not use them");
-    }
-    if now.refuses_copy && !before.refuses_copy {
-        tracing::warn!(
-            target: "agent",
-            "a copy of a server has taken its name. This agent waits for the original; `curule join` ends that"
-        );
+    if !now.copies.is_subset(&before.copies) {
+        tracing::warn!(target: "agent", "copies of the servers run with this gossip key. This agent uses one only after `curule join` to its address");
     }
 
     // Not a warning: a cluster that grows from one voter has two IDs for a moment.

@@ -6,7 +6,6 @@
 //!    ordered a join and none has a leader. If one has had a leader, the agent waits for it during a short outage.
 //! 4. An agent that has had several servers waits for them, before it uses an empty one that leads alone.
 //! 5. A starting agent waits for its history too. Another one of its cluster may be a copy, or have old data.
-//! 6. It uses a known copy of its servers only after the operator's `join`.
 //!
 //! Not here: the same check on a new connection, before gossip can tell (`strays.rs`).
 
@@ -80,10 +79,8 @@ pub struct Selection {
     pub refuses_stand_in: bool,
     /// Servers of another history are not used yet, because the own ones may reboot.
     pub awaits_history: bool,
-    /// Gossip has given the name of a server to its copy.
-    pub refuses_copy: bool,
-    /// The history that was last found to be a copy.
-    pub last_copy: Option<u64>,
+    /// The histories that run on copies of its servers. Gossip must refuse them.
+    pub copies: BTreeSet<u64>,
 }
 
 /// A history that has served beside another. A write to the other one would be discarded by the operator's order.
@@ -133,17 +130,20 @@ impl Selector {
         self.candidates = candidates;
     }
 
+    pub(super) fn note_copies(&mut self, histories: BTreeSet<u64>, now: Duration) {
+        histories.into_iter().for_each(|history| self.copies.note(history, now));
+    }
+
     pub(super) fn obey_join(&mut self, now: Duration) {
         self.selection.pin.voters = 0;
         self.ordered_at = Some(now);
         self.starting_until = None;
-        self.copies = Copies::default();
         self.home.take_if(|_| self.selection.servers.is_empty());
     }
 
     pub(super) fn take_reply(&mut self, server: SocketAddr, reply: Reply, now: Duration) {
         if matches!(reply, Reply::Pong { leader: Some(_) }) {
-            self.copies.note_serving(server);
+            self.copies.note_serving(server, now);
         }
 
         let Selection { pin, servers, is_divided: true, .. } = &self.selection else { return };
@@ -175,7 +175,6 @@ impl Selector {
 
         let abandoned = self.selection.pin.history.filter(|_| self.is_abandoned(now));
         let mut live: Vec<_> = self.candidates.iter().filter(|server| server.is_live).cloned().collect();
-        let refuses_copy = live.extract_if(.., |server| self.copies.contains(server)).count() > 0;
         let refuses_stand_in = self.refuse_stand_ins(&mut live, now);
         let awaits_history = self.await_history(&mut live, now);
         let histories: BTreeSet<_> = live.iter().filter_map(|server| server.history).collect();
@@ -211,8 +210,7 @@ impl Selector {
             is_divided,
             refuses_stand_in,
             awaits_history,
-            refuses_copy,
-            last_copy: self.copies.last(),
+            copies: self.copies.running(now),
         };
     }
 

@@ -13,6 +13,7 @@ mod strays;
 mod tests;
 mod waiting;
 
+use std::collections::BTreeSet;
 use std::future::pending;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -91,6 +92,11 @@ impl Servers {
     /// Gives a client agent the servers that gossip knows, and those that it has refused.
     pub fn choose_among(&self, candidates: Vec<Candidate>, claims: &[Claim]) {
         self.select(|selector, _| selector.follow(candidates, claims));
+    }
+
+    /// Gossip has just refused these copies, so they still run.
+    pub fn note_copies(&self, histories: BTreeSet<u64>) {
+        self.select(|selector, now| selector.note_copies(histories, now));
     }
 
     /// Call it after the operator's `join`.

@@ -3,11 +3,12 @@
 use std::fs;
 
 use conformance::{Agent, json};
+use nix::sys::signal::Signal;
 
 use crate::faults::repairs::copy;
 use crate::faults::upkeep::{Server, three, voters, writes};
 use crate::fixture::{FAST, Fixture, client, lan, leading, server, this};
-use crate::harness::{Home, WAIT_TIMEOUT, wait_until, wait_within};
+use crate::harness::{Home, wait_until};
 use crate::netns::in_own_network;
 
 const REFUSAL: &str = "it was removed with remove-peer";
@@ -111,11 +112,13 @@ fn a_client_agent_does_not_write_to_an_empty_server_that_stands_in_for_three() {
 #[test]
 fn a_client_agent_does_not_move_to_staging_while_production_is_off() {
     in_own_network(|net| {
-        let nodes = [1, 2, 9].map(|number| net.node(number));
+        let nodes = [1, 2, 8, 9].map(|number| net.node(number));
         let [production, staging] = [0, 1].map(|at| nodes[at].houses(Home::durable().config(FAST).flag("-node=s1")));
-        let home = Home::bare().config(FAST).config(r#"performance { rpc_hold_timeout = "1s" }"#).flag("-node=c1");
-        let data = format!("-data-dir={}", home.data_dir().display());
-        let home = nodes[2].houses(home.flag(data));
+        let [home, later_home] = [2, 3].map(|at| {
+            let home = Home::bare().config(FAST).config(r#"performance { rpc_hold_timeout = "1s" }"#);
+            let data = format!("-data-dir={}", home.data_dir().display());
+            nodes[at].houses(home.flag(data).flag(format!("-node=c{at}")))
+        });
         let agent = home.start_alone();
         let greet = |server: &Agent| server.put(format!("/v1/agent/join/{}", lan(&agent)), "").send();
 
@@ -136,15 +139,23 @@ fn a_client_agent_does_not_move_to_staging_while_production_is_off() {
             home.log().contains("copies of the servers run")
         });
 
-        original.crash();
-        // Gossip keeps the name of a dead member for 30 s.
-        wait_within(3 * WAIT_TIMEOUT, "the copy has the name", || {
-            greet(&copied);
-            home.log().contains("a copy of a server has taken its name")
+        // This one never hears a claim beside the original.
+        copied.signal(Signal::SIGSTOP);
+        let newcomer = later_home.start_alone();
+        wait_until("the new agent has the news", || {
+            original.put(format!("/v1/agent/join/{}", lan(&newcomer)), "").send();
+            newcomer.get("/v1/agent/members").send().text().contains("curule_copy") && has(&newcomer, "production")
         });
-        assert!(!writes(&agent, "lost"));
+        original.crash();
+        copied.signal(Signal::SIGCONT);
 
-        let original = production.start();
-        wait_until("the agent uses production", || greet(&original).code == 200 && has(&agent, "production"));
+        wait_until("it refuses the copy", || {
+            copied.put(format!("/v1/agent/join/{}", lan(&newcomer)), "").send();
+            later_home.log().contains("runs a copy of the server s1")
+        });
+        assert!(!writes(&agent, "lost") && !writes(&newcomer, "lost"));
+
+        newcomer.put(format!("/v1/agent/join/{}", lan(&copied)), "").status(200);
+        wait_until("the order wins", || writes(&newcomer, "ordered") && has(&copied, "ordered"));
     });
 }

@@ -1,14 +1,16 @@
 //! Recognizes the histories that run on copies of the servers' disks, such as a staging cluster.
 //!
 //! A recovery at new addresses looks the same in gossip: known names, with another history. But only a copy claims the
-//! name of a server that still serves. Gossip gives it that name once the original is off, so the agent must remember.
+//! name of a server that still serves.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use super::Candidate;
 
-/// The oldest is forgotten.
+/// A real recovery may later get the ID of its rehearsal, so a silent copy is forgotten.
+pub(super) const SILENCE_MAX: Duration = Duration::from_mins(30);
 const COPIES_MAX: usize = 64;
 
 /// A server that gossip has refused, because another address has its name.
@@ -20,7 +22,7 @@ pub struct Claim {
 
 #[derive(Debug, Default)]
 pub(super) struct Copies {
-    histories: VecDeque<u64>,
+    heard_at: BTreeMap<u64, Duration>,
     /// Each suspected history, with a server in use whose name it claims.
     suspects: Vec<(u64, SocketAddr)>,
 }
@@ -31,9 +33,9 @@ impl Copies {
         let has_used_address = |history: u64| {
             candidates.iter().any(|it| it.history == Some(history) && used.iter().any(|own| own.address == it.address))
         };
-        self.histories.retain(|history| !has_used_address(*history));
+        self.heard_at.retain(|history, _| !has_used_address(*history));
 
-        let new = claims.iter().filter(|it| !has_used_address(it.history) && !self.histories.contains(&it.history));
+        let new = claims.iter().filter(|it| !has_used_address(it.history) && !self.heard_at.contains_key(&it.history));
         let with_holder = |claim: &Claim| Some((claim.history, used.iter().find(|it| it.name == claim.name)?.address));
         self.suspects = new.filter_map(with_holder).collect();
     }
@@ -43,19 +45,21 @@ impl Copies {
     }
 
     /// This server has answered, and has named a leader.
-    pub(super) fn note_serving(&mut self, server: SocketAddr) {
+    pub(super) fn note_serving(&mut self, server: SocketAddr, now: Duration) {
         let Some(&(history, _)) = self.suspects.iter().find(|(_, holder)| *holder == server) else { return };
         self.suspects.retain(|(other, _)| *other != history);
-
-        self.histories.push_front(history);
-        self.histories.truncate(COPIES_MAX);
+        self.note(history, now);
     }
 
-    pub(super) fn last(&self) -> Option<u64> {
-        self.histories.front().copied()
+    pub(super) fn note(&mut self, history: u64, now: Duration) {
+        if self.heard_at.len() < COPIES_MAX || self.heard_at.contains_key(&history) {
+            self.heard_at.insert(history, now);
+        }
     }
 
-    pub(super) fn contains(&self, server: &Candidate) -> bool {
-        server.history.is_some_and(|history| self.histories.contains(&history))
+    /// Forgets the silent ones, and returns the others.
+    pub(super) fn running(&mut self, now: Duration) -> BTreeSet<u64> {
+        self.heard_at.retain(|_, at| now < *at + SILENCE_MAX);
+        self.heard_at.keys().copied().collect()
     }
 }

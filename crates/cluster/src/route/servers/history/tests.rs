@@ -1,9 +1,10 @@
 //! A server is written `name:cluster:history`, and `!` marks a failed one. The agent has used `=A` before its start, and
-//! only gossip has told of `?A`. `a` has the name of `A` at another address.
+//! only gossip has told of `?A`.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use super::copies::SILENCE_MAX;
 use super::{Candidate, Claim, ELECTION_MAX, OUTAGE_MAX, Pin, Reply, STARTING, Selector, Source};
 
 fn address(name: &str) -> SocketAddr {
@@ -16,7 +17,7 @@ fn candidate(text: &str) -> Candidate {
     let mut number = || parts.next()?.parse().ok();
 
     Candidate {
-        name: name.to_uppercase(),
+        name: name.to_owned(),
         address: address(name),
         is_live: !text.starts_with('!'),
         cluster: number(),
@@ -43,6 +44,10 @@ impl Agent {
 
     fn pin(&self) -> Pin {
         self.selector.selection().pin
+    }
+
+    fn knows_copy(&self) -> bool {
+        !self.selector.selection().copies.is_empty()
     }
 
     /// The servers that it uses after this time.
@@ -185,27 +190,27 @@ fn after_claim(reply: Reply) -> Agent {
 }
 
 #[test]
-fn an_agent_uses_a_copy_of_its_servers_only_by_an_order() {
-    let waiting = || {
-        let mut agent = after_claim(leads());
-        assert_eq!(agent.sees("a:1:6 b:1:6"), "");
-        assert_eq!(agent.after(2 * OUTAGE_MAX), "");
-        agent
-    };
+fn a_copy_is_remembered_while_it_runs() {
+    let mut agent = after_claim(leads());
+    agent.after(SILENCE_MAX / 2);
+    assert!(agent.knows_copy());
 
-    assert_eq!(waiting().sees("A:1:5 b:1:6"), "A");
-    assert_eq!(waiting().sees("A:1:7 b:1:6"), "A", "a recovery beside the copy");
+    agent.selector.note_copies([6].into(), agent.now);
+    agent.after(SILENCE_MAX / 2);
+    assert!(agent.knows_copy());
 
-    let mut ordered = waiting();
-    ordered.selector.obey_join(ordered.now);
-    assert_eq!(ordered.after(Duration::ZERO), "AB");
+    agent.after(SILENCE_MAX / 2);
+    assert!(!agent.knows_copy());
 }
 
 #[test]
 fn a_recovery_at_new_addresses_is_no_copy() {
-    assert_eq!(after_claim(Reply::PingRefused).sees("a:1:6 b:1:6"), "AB");
-    assert_eq!(after_claim(Reply::Pong { leader: None }).sees("a:1:6 b:1:6"), "AB");
-    assert_eq!(after_claim(leads()).sees("a:1:6 B:1:6"), "AB");
+    assert!(!after_claim(Reply::PingRefused).knows_copy());
+    assert!(!after_claim(Reply::Pong { leader: None }).knows_copy());
+
+    let mut agent = after_claim(leads());
+    agent.sees("A:1:5 B:1:6");
+    assert!(!agent.knows_copy());
 }
 
 #[test]
