@@ -58,13 +58,18 @@ impl Table {
 
     pub(crate) fn put(&mut self, check: Arc<HealthCheck>) {
         let previous = self.checks.insert(&primary_key(&check), Arc::clone(&check));
-        let keeps_its_keys =
-            previous.as_ref().is_some_and(|previous| indexed_fields(previous) == indexed_fields(&check));
-        if !keeps_its_keys {
-            if let Some(previous) = &previous {
-                self.unindex(previous);
-            }
+
+        if let Some(previous) = previous.as_ref().filter(|previous| previous.status != check.status) {
+            self.states.remove(&key_under(&previous.status, previous));
+        }
+        if previous.as_ref().is_none_or(|previous| previous.status != check.status) {
             self.states.insert(&key_under(&check.status, &check), ());
+        }
+
+        if previous.as_ref().is_none_or(|previous| service_of(previous) != service_of(&check)) {
+            if let Some(previous) = &previous {
+                self.unindex_service(previous);
+            }
             if !check.service_name.is_empty() {
                 self.services.insert(&key_under(&check.service_name, &check), ());
             }
@@ -74,18 +79,18 @@ impl Table {
 
     pub(crate) fn remove(&mut self, check: &HealthCheck) {
         self.checks.remove(&primary_key(check));
-        self.unindex(check);
+        self.states.remove(&key_under(&check.status, check));
+        self.unindex_service(check);
     }
 
-    fn unindex(&mut self, check: &HealthCheck) {
+    fn unindex_service(&mut self, check: &HealthCheck) {
         self.by_instance.remove(&instance_key(check));
-        self.states.remove(&key_under(&check.status, check));
         self.services.remove(&key_under(&check.service_name, check));
     }
 }
 
-fn indexed_fields(check: &HealthCheck) -> [&str; 3] {
-    [&check.status, &check.service_id, &check.service_name]
+fn service_of(check: &HealthCheck) -> [&str; 2] {
+    [&check.service_id, &check.service_name]
 }
 
 fn primary_key(check: &HealthCheck) -> Vec<u8> {
