@@ -69,7 +69,7 @@ pub(crate) enum Rule {
     ExpelledNodeIdsMayReturn,
     /// A restore leaves out the nodes of hosts that are no members any more.
     RestoreDropsFormerMembers,
-    /// A move names its token, and a folded crash loop names those of all its removals.
+    /// A move names its token, and folded moves and removals keep theirs.
     TimelinesNameAllTokens,
     /// Otherwise, only the credentials of plain URLs are hidden before an entry is stored.
     TimelinesStoreNoPasswords,

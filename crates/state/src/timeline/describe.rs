@@ -13,7 +13,7 @@ pub(super) fn describe(entry: &Entry) -> String {
         Event::Address => format!("moved from {} to {}{}", entry.previous_address, entry.address, author(entry)),
         Event::Status => entry.check.as_ref().map(|check| status(entry.cause, check)).unwrap_or_default(),
         Event::Flapping if entry.has_folded_moves() => {
-            format!("moved {} times, last to {}{}", entry.count, entry.address, author(entry))
+            format!("moved {} times, last to {}{}{}", entry.count, entry.address, author(entry), earlier_tokens(entry))
         }
         Event::Flapping => {
             let what = match entry.cause {
@@ -84,5 +84,5 @@ fn earlier_tokens(entry: &Entry) -> String {
     let shown = |token: &String| if token == MORE_TOKENS { "and more".to_owned() } else { go::quote(token) };
     let tokens: Vec<_> = entry.earlier_tokens.iter().map(shown).collect();
 
-    if tokens.is_empty() { String::new() } else { format!("; tokens of earlier removals: {}", tokens.join(", ")) }
+    if tokens.is_empty() { String::new() } else { format!("; earlier tokens: {}", tokens.join(", ")) }
 }

@@ -67,7 +67,8 @@ pub(super) fn fold_latest(entries: &mut Vec<Arc<Entry>>, keeps_tokens: bool) {
     let run = if is_failure(&entries[run[0]]) { run } else { &run[1..] };
     if run.len() >= FLAP_CHANGES || run.len() > 1 && entries[run[0]].event == Event::Flapping {
         let span = entries[run[0]].start().0..last.index;
-        fold(entries, run, is_restart && keeps_tokens);
+        let has_tokens = is_restart || last.event == Event::Address;
+        fold(entries, run, has_tokens && keeps_tokens);
         entries.retain(|entry| !(is_restart && entry.cause == Cause::Check && span.contains(&entry.index)));
     }
 }
@@ -127,11 +128,11 @@ fn fold(entries: &mut Vec<Arc<Entry>>, positions: &[usize], keeps_tokens: bool) 
         Event::Flapping => Some(&part.first_output),
         _ => Some(&part.check.as_ref()?.output),
     });
-    let failures = || parts().filter(|part| is_failure(part));
     let basis = if keeps_tokens {
-        with_earlier_tokens(failures())
+        with_earlier_tokens(parts().filter(|part| part.event != Event::Registered))
     } else {
-        failures().max_by_key(|part| part.check.as_ref().and_then(|check| check.status)).cloned()
+        let failures = parts().filter(|part| is_failure(part));
+        failures.max_by_key(|part| part.check.as_ref().and_then(|check| check.status)).cloned()
     };
 
     let folded = Entry {
@@ -154,12 +155,12 @@ fn fold(entries: &mut Vec<Arc<Entry>>, positions: &[usize], keeps_tokens: bool) 
     }
 }
 
-/// The last of these removals, with the tokens of the others.
-fn with_earlier_tokens<'a>(mut removals: impl DoubleEndedIterator<Item = &'a Entry>) -> Option<Entry> {
-    let last = removals.next_back()?;
+/// The last of these removals or moves, with the tokens of the others.
+fn with_earlier_tokens<'a>(mut changes: impl DoubleEndedIterator<Item = &'a Entry>) -> Option<Entry> {
+    let last = changes.next_back()?;
     let mut earlier_tokens = Vec::new();
 
-    for token in removals.flat_map(|removal| removal.earlier_tokens.iter().chain([removal.token()])) {
+    for token in changes.flat_map(|change| change.earlier_tokens.iter().chain([change.token()])) {
         if !token.is_empty() && token != last.token() && !earlier_tokens.contains(token) {
             earlier_tokens.push(token.clone());
         }

@@ -11,11 +11,17 @@ const HIDDEN: &str = "<hidden>";
 /// The start of a check's output, without passwords and queries.
 #[must_use]
 pub fn check_output_for_records(output: &str) -> String {
-    without_credentials(&stored_output(output))
+    let mut shown = stored_output(output);
+    hide_in(&mut shown);
+    shown
 }
 
 /// The start of a check's output, without the credentials and the queries of plain URLs.
 pub(super) fn stored_output(output: &str) -> String {
+    if !has_any(output, ['@', '?', '\\']) {
+        return shortened(output.trim(), OUTPUT_BYTES_MAX);
+    }
+
     // Some encoders of JSON escape each slash.
     let output = output.replace("\\/", "/");
     let mut shown = String::new();
@@ -41,15 +47,26 @@ pub(super) fn stored_output(output: &str) -> String {
 }
 
 pub(super) fn hide_credentials(entry: &mut Entry) {
-    entry.first_output = without_credentials(&entry.first_output);
+    hide_in(&mut entry.first_output);
     if let Some(check) = &mut entry.check {
-        // An ID defaults to the name. Others look like `service:web@host`.
-        if check.check_id == check.name {
-            check.check_id = without_credentials(&check.check_id);
+        // An ID defaults to the name. Most others look like `service:web@host`.
+        if check.check_id == check.name || check.check_id.contains("://") {
+            hide_in(&mut check.check_id);
         }
-        check.name = without_credentials(&check.name);
-        check.output = without_credentials(&check.output);
+        hide_in(&mut check.name);
+        hide_in(&mut check.output);
     }
+}
+
+fn hide_in(text: &mut String) {
+    if has_any(text, ['@', '?', '…']) {
+        *text = without_credentials(text);
+    }
+}
+
+/// Most texts have none of the marks that a rule needs. A search for a single character is the fastest.
+fn has_any(text: &str, marks: [char; 3]) -> bool {
+    marks.into_iter().any(|mark| text.contains(mark))
 }
 
 /// Hides `:password@` and `?name=value` in each word, whatever scheme or escapes precede them.

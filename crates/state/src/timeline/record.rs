@@ -1,13 +1,12 @@
 //! Derives entries from the records that a command has replaced. It costs as much as the instances that it concerns.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use wire::time::GoTime;
 
 use super::output::{hide_credentials, stored_output};
 use super::{Author, Cause, Check, Entry, Event, Status};
-use crate::catalog::{Instance, Node, SERF_HEALTH, fold, join_host_port};
+use crate::catalog::{Instance, Node, NodeService, SERF_HEALTH, fold, join_host_port, key_of};
 use crate::health::{HealthCheck, PROGRAM_RUNS, is_maintenance};
 use crate::rules::Rule;
 use crate::watch::Journal;
@@ -21,9 +20,9 @@ pub(crate) fn record(state: &mut State, apply: &mut Apply) {
     let Some(time) = author.time else { return };
 
     let before = Before::of(&apply.journal, apply.index);
-    let mut entries = Vec::new();
-    for ((node, id), first) in &before.instances {
-        let stored = state.catalog.instance(node, id);
+    let mut entries = Vec::with_capacity(before.instances.len());
+    for first in &before.instances {
+        let stored = state.catalog.instance(&first.node_key, &first.id_key);
         let current = View::current(state, stored.map_or(*first, Arc::as_ref));
         let old = (first.service.create_index != apply.index).then(|| before.view(&current, first));
         let new = stored.map(|_| current);
@@ -45,7 +44,8 @@ pub(crate) fn record(state: &mut State, apply: &mut Apply) {
         if state.follows(Rule::TimelinesStoreNoPasswords) {
             hide_credentials(&mut entry);
         }
-        concerns_others |= state.timelines.add(&service, Entry { time, index: apply.index, ..entry }, keeps_tokens);
+        concerns_others |=
+            state.timelines.add(&service.service, Entry { time, index: apply.index, ..entry }, keeps_tokens);
     }
     if let Some(gap) = &author.gap {
         let start = GoTime::from_unix(time.unix_seconds().saturating_sub(gap.seconds.into()), 0);
@@ -57,32 +57,36 @@ pub(crate) fn record(state: &mut State, apply: &mut Apply) {
     }
 }
 
-/// The versions of the touched records from before the command, by node and service ID.
+/// The versions of the touched records from before the command, sorted by node and service ID.
 struct Before<'a> {
     index: Index,
     /// An instance that the command has created is here too, with that index.
-    instances: BTreeMap<(&'a Folded, &'a Folded), &'a Instance>,
-    checks: BTreeMap<(Folded, Folded), Vec<&'a HealthCheck>>,
+    instances: Vec<&'a Instance>,
+    checks: Vec<(Vec<u8>, &'a HealthCheck)>,
     nodes: &'a [Arc<Node>],
 }
 
 impl<'a> Before<'a> {
     fn of(journal: &'a Journal, index: Index) -> Self {
-        let mut before = Before { index, instances: BTreeMap::new(), checks: BTreeMap::new(), nodes: &journal.nodes };
-        for instance in &journal.instances {
-            before.instances.entry((&instance.node_key, &instance.id_key)).or_insert(instance);
-        }
-        for check in journal.checks.iter().filter(|check| check.modify_index != index) {
-            before.checks.entry((fold(&check.node), fold(&check.service_id))).or_default().push(check);
-        }
-        before
+        // Both sorts are stable, and the journal has the old version of a record first.
+        let mut instances = Vec::from_iter(&journal.instances);
+        instances.sort_by_key(|&instance| (&instance.node_key, &instance.id_key));
+        instances.dedup_by_key(|&mut instance| (&instance.node_key, &instance.id_key));
+
+        let old = journal.checks.iter().filter(|check| check.modify_index != index);
+        let mut checks = Vec::from_iter(old.map(|check| (key_of(&[&check.node, &check.service_id]), &**check)));
+        checks.sort_by(|(one, _), (other, _)| one.cmp(other));
+
+        Before { index, instances, checks, nodes: &journal.nodes }
     }
 
     fn view(&self, current: &View<'a>, instance: &'a Instance) -> View<'a> {
         let mut checks = current.checks.clone();
         checks.retain(|check| check.modify_index != self.index);
-        for service in [Folded::default(), instance.id_key.clone()] {
-            checks.extend(self.checks.get(&(instance.node_key.clone(), service)).into_iter().flatten());
+        for service in ["", &instance.id_key] {
+            let wanted = key_of(&[&instance.node_key, service]);
+            let rest = &self.checks[self.checks.partition_point(|(key, _)| *key < wanted)..];
+            checks.extend(rest.iter().take_while(|(key, _)| *key == wanted).map(|(_, check)| check));
         }
 
         let replaced = self.nodes.iter().find(|node| fold(&node.node) == instance.node_key);
@@ -140,8 +144,8 @@ impl<'a> View<'a> {
     }
 }
 
-/// An entry with the name of its service.
-type Named = (String, Entry);
+/// An entry with its service.
+type Named = (Arc<NodeService>, Entry);
 
 fn registration(state: &State, new: &View<'_>, author: &Author) -> Named {
     let entry = Entry {
@@ -149,7 +153,7 @@ fn registration(state: &State, new: &View<'_>, author: &Author) -> Named {
         check: new.worst_failure(),
         ..new.entry(Event::Registered, Cause::Registration)
     };
-    (new.instance.service.service.clone(), with_token(entry, state, author))
+    (Arc::clone(&new.instance.service), with_token(entry, state, author))
 }
 
 fn removal(state: &State, old: &View<'_>, author: &Author, is_renamed: bool) -> Named {
@@ -165,7 +169,7 @@ fn removal(state: &State, old: &View<'_>, author: &Author, is_renamed: bool) -> 
         agent: author.agent.clone(),
         ..old.entry(Event::Removed, cause)
     };
-    (old.instance.service.service.clone(), with_token(entry, state, author))
+    (Arc::clone(&old.instance.service), with_token(entry, state, author))
 }
 
 fn change(state: &State, old: &View<'_>, new: &View<'_>, author: &Author) -> Option<Named> {
@@ -178,7 +182,7 @@ fn change(state: &State, old: &View<'_>, new: &View<'_>, author: &Author) -> Opt
     };
 
     let entry = Entry { status: Some(new.status()), previous_status: Some(old.status()), check, ..entry };
-    Some((new.instance.service.service.clone(), entry))
+    Some((Arc::clone(&new.instance.service), entry))
 }
 
 /// Of the checks with a new status or the first output of a failure, the one that explains the most.

@@ -128,7 +128,7 @@ impl Table {
         self.coverage.restored = coverage.restored.map(|time| if time.is_zero() { entry.time } else { time });
 
         let key = key_of(&[service, &entry.node, &entry.service_id]);
-        let known = self.tracks.get(&key).map(|track| Track::clone(track));
+        let known = self.tracks.get(&key).map(|track| track.with_room());
         let mut track = known.unwrap_or_else(|| Track { service: service.into(), entries: Vec::new() });
         let now = entry.index;
         let dropped = track.push(entry, keeps_tokens);
@@ -246,6 +246,13 @@ impl Table {
 }
 
 impl Track {
+    /// A copy with room for one more entry.
+    fn with_room(&self) -> Track {
+        let mut entries = Vec::with_capacity(self.entries.len() + 1);
+        entries.extend_from_slice(&self.entries);
+        Track { service: Arc::clone(&self.service), entries }
+    }
+
     fn key(&self) -> Vec<u8> {
         key_of(&[&self.service, &self.entries[0].node, &self.entries[0].service_id])
     }

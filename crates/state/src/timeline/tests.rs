@@ -8,7 +8,7 @@ use super::table::{BYTES_MAX, PER_INSTANCE_MAX, PER_SERVICE_MAX};
 use super::{
     Author, Cause, Event, Gap, ServiceTimeline, Timeline, VanishedServices, check_output_for_records, service_counts,
 };
-use crate::catalog::DeregisterRequest;
+use crate::catalog::{DeregisterRequest, RegisterRequest};
 use crate::health::{PROGRAM_FAILED, PROGRAM_RUNS};
 use crate::snapshot::{Record, Restore};
 use crate::{Command, Index, Level, Limits, ReadSet, State, execute};
@@ -216,11 +216,24 @@ fn a_folded_crash_loop_and_a_move_name_their_tokens_from_level_14_on() {
     };
 
     let [old, new] = [Level::TIMELINE, Level::TIMELINE_TOKENS].map(|level| told(level, "app app app ops app app"));
-    assert_eq!(new[1], format!(r#"{}; tokens of earlier removals: "ops""#, old[1]));
+    assert_eq!(new[1], format!(r#"{}; earlier tokens: "ops""#, old[1]));
     assert_eq!(new[2], format!("{} with token accessor", old[2]));
 
     let many = &told(Level::TIMELINE_TOKENS, "a b c d e f g h i j k a")[1];
-    assert!(many.ends_with(r#"removals: "b", "c", "d", "e", "f", "g", "h", "k", and more"#), "{many}");
+    assert!(many.ends_with(r#"tokens: "b", "c", "d", "e", "f", "g", "h", "k", and more"#), "{many}");
+}
+
+#[test]
+fn folded_moves_keep_their_tokens() {
+    let mut world = with_web();
+    for (port, token) in (81..).zip("app app ops app app app".split(' ')) {
+        let service = json!({"Service": "web", "ID": "web-1", "Port": port});
+        let author = Some(Box::new(Author { accessor: token.into(), ..Author::default() }));
+        let request = decode(json!({"Node": "n", "SkipNodeUpdate": true, "Service": service}));
+        world.run(Command::Register(RegisterRequest { author, ..request }));
+    }
+
+    assert_eq!(world.told("web")[2], r#"moved 5 times, last to 10.0.0.1:86 with token app; earlier tokens: "ops""#);
 }
 
 #[test]
@@ -228,7 +241,7 @@ fn no_password_is_stored_from_level_14_on() {
     for (level, is_stored) in [(Level::TIMELINE, true), (Level::TIMELINE_TOKENS, false)] {
         let mut world = with_web();
         world.state.level = level;
-        world.check("http", "web-1", "critical", "me:secret@tcp(db:3306)/x");
+        world.check("pg://me:secret@db", "web-1", "critical", "me:secret@tcp(db:3306)/x");
         world.remove(json!({"Node": "n"}), Cause::Deregistration);
 
         let stored = Vec::from_iter(world.state.records().chain(world.state.own_records()));
