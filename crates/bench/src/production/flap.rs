@@ -14,7 +14,9 @@ use super::rollout::Watcher;
 use crate::row::millis;
 
 const INSTANCES: usize = 5000;
-const FLAPS: u32 = 20;
+const FLAPS: u32 = 60;
+/// After the instances are loaded, servers measure their state or take a snapshot.
+const AFTER_LOADING: Duration = Duration::from_secs(30);
 /// The time for the watchers' queries to reach the servers.
 const SETTLE: Duration = Duration::from_millis(100);
 
@@ -35,6 +37,7 @@ async fn measure(binary: &Path, agents: usize) -> Result<(Duration, f64)> {
     let deployment = Deployment::start(binary, agents).await?;
     let instances = (0..INSTANCES).flat_map(|at| instance("web", at, at, 0));
     deployment.admin().await?.apply((0..INSTANCES).map(node).chain(instances)).await?;
+    sleep(AFTER_LOADING).await;
 
     let mut watchers = Vec::new();
     for agent in 0..agents {
