@@ -170,7 +170,9 @@ impl<'a> Batch<'a> {
             may = server.resolve(&read.token).await?;
         }
 
-        Ok(views.read(server, &query, &read.args.0, &*may, |View { versions, index, .. }| {
+        Ok(views.read(server, &query, &read.args.0, &*may, |View { versions, index, work_bytes, .. }| {
+            self.work_bytes += work_bytes;
+
             let digest = versions.digest();
             if self.lacks(read, &digest) {
                 let held = read.held.0.as_chunks().0;

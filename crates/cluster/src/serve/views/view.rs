@@ -24,6 +24,8 @@ pub(crate) struct View {
     pub versions: Versions,
     /// The index of the response.
     pub index: Index,
+    /// What the last update has cost, as the bytes of the rows that it looked at.
+    pub work_bytes: usize,
     /// Sorted by key. They share their records with the state.
     rows: Vec<(RowKey, CheckServiceNode)>,
     restricted_rows: usize,
@@ -36,9 +38,11 @@ impl View {
     pub(super) fn new(query: &Rows, state: &State, history: &History) -> Result<Self, msgpack::Error> {
         let rows: Vec<_> = query.keys(state).filter_map(|key| query.row(state, &key).map(|row| (key, row))).collect();
         let chunks = [Ok(head(rows.len()))].into_iter().chain(rows.iter().map(|(_, row)| encode(row)));
+        let versions = Versions::new(chunks.collect::<Result<_, _>>()?);
 
         Ok(View {
-            versions: Versions::new(chunks.collect::<Result<_, _>>()?),
+            work_bytes: versions.bytes(),
+            versions,
             index: query.index(state, &mut ReadSet::default()),
             restricted_rows: rows.iter().filter(|(_, row)| query.is_restricted(row)).count(),
             rows,
@@ -49,9 +53,11 @@ impl View {
 
     pub(super) fn updated(mut self, query: &Rows, state: &State, history: &History) -> Result<Self, msgpack::Error> {
         let index = query.index(state, &mut ReadSet::default());
-        let mut edits = Vec::new();
+        let keys = self.keys_to_compare(query, index, state, history);
+        self.work_bytes = keys.len() * self.versions.bytes() / self.rows.len().max(1);
 
-        for key in self.keys_to_compare(query, index, state, history) {
+        let mut edits = Vec::new();
+        for key in keys {
             let row = query.row(state, &key);
             edits.extend(self.set_row(query, key, row)?);
             if edits.len() > EDITS_MAX {
