@@ -21,7 +21,7 @@ mod rejoin;
 pub(crate) mod server_versions;
 mod tags;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -165,8 +165,8 @@ pub(crate) struct Pools {
     awaits_retry_join: AtomicBool,
     /// The operator has joined this server to another cluster. It announces none until it has a leader.
     hides_cluster: AtomicBool,
-    /// The members from before a `join` moved this client agent to another cluster.
-    left_behind: parking_lot::Mutex<BTreeSet<SocketAddr>>,
+    /// The cluster that a `join` has made this client agent leave.
+    left_behind: parking_lot::Mutex<Option<u64>>,
 }
 
 /// Events that the pools send to the agent.
@@ -455,7 +455,9 @@ impl Agent {
         pools.lan.give_up_members().await;
         let joined = self.join_lan(address).await;
         if joined.is_ok() && self.cluster().server().is_none() {
-            *pools.left_behind.lock() = before.iter().map(|member| member.address).collect();
+            let mut servers =
+                before.iter().filter(|it| it.status == MemberStatus::Alive && consul::server(it).is_some());
+            *pools.left_behind.lock() = servers.find_map(|server| Identity::read(&server.tags).cluster);
         }
         pools.hides_cluster.fetch_and(joined.is_ok(), Ordering::Relaxed);
         joined.map_err(|failure| failure.text)
@@ -463,8 +465,8 @@ impl Agent {
 
     /// Whether this member has stayed in the cluster that this agent was ordered to leave. Gossip lists it as failed.
     pub(crate) fn has_left_behind(&self, member: &gossip::serf::member::Member) -> bool {
-        member.status == MemberStatus::Failed
-            && self.shared.pools.get().is_some_and(|pools| pools.left_behind.lock().contains(&member.address))
+        let left = self.shared.pools.get().and_then(|pools| *pools.left_behind.lock());
+        member.status == MemberStatus::Failed && left.is_some() && Identity::read(&member.tags).cluster == left
     }
 
     /// Marks a failed member as left: in the WAN pool if `wan` is set, otherwise in both pools.

@@ -175,7 +175,10 @@ fn log_change(before: &Selection, now: &Selection) {
         );
     }
     if !now.copies.is_subset(&before.copies) {
-        tracing::warn!(target: "agent", "copies of the servers run with this gossip key. This agent uses one only after `curule join` to its address");
+        tracing::warn!(
+            target: "agent",
+            "copies of the servers run with this gossip key. This agent uses one only after `curule join` to its address"
+        );
     }
 
     // Not a warning: a cluster that grows from one voter has two IDs for a moment.
