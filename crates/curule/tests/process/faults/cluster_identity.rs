@@ -325,8 +325,9 @@ fn agents_stay_with_their_side_while_it_has_a_live_server() {
     let home = crashed(loyal);
     let loyal = home.start_alone();
     uses_only(&loyal, "small", "1");
-    let (_home, newcomer) = client("newcomer", "", &large);
+    let (newcomers_home, newcomer) = client("newcomer", "", &large);
     uses_only(&newcomer, "large", "2");
+    newcomers_home.logged("its history has a leader beside the other");
 
     // The large side loses its leader and its majority.
     drop(large.remove(leading(&large)));
@@ -334,6 +335,8 @@ fn agents_stay_with_their_side_while_it_has_a_live_server() {
     assert!(reads(&newcomer, "large"));
 
     drop(large);
+    newcomers_home.logged("It waits 5 minutes before it uses another history");
+    join(&newcomer, &small[0].1);
     wait_until("it follows what is left", || reads(&newcomer, "small"));
 }
 
