@@ -15,12 +15,12 @@ jobs:
     env:
       CONSUL_ORACLE: /tmp/oracle/consul
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           # The test of the upgrade builds the release before.
           fetch-depth: 0
           persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
       - run: rustup default 1.95
       - run: rustup toolchain install nightly --profile minimal && cargo install cargo-fuzz --locked
       - name: Download Consul 1.16.3, which is under the MPL
