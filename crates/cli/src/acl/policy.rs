@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::acl::ids::{self, ObjectKind};
 use crate::acl::{FORMAT, META, Printable, fetch, find, hex, loaded, named, require, show, store};
 use crate::client::{CLIENT, NAMESPACE, PARTITION, Path, Request, SERVER};
+use crate::text::printable;
 use crate::{Command, CommandError, Exit, Invocation};
 
 pub(super) const COMMANDS: &[Command] = &[GROUP, CREATE, READ, UPDATE, DELETE, LIST];
@@ -237,8 +238,12 @@ fn update(invocation: &mut Invocation<'_>) -> Exit {
 fn delete(invocation: &mut Invocation<'_>) -> Exit {
     let id = id(invocation)?;
     // Consul leaves out the reason for the failure.
-    invocation.ask(Request::delete(api_path(&id)), &format!("Error deleting policy {}", quote(&id)))?;
+    let answer = invocation.ask(Request::delete(api_path(&id)), &format!("Error deleting policy {}", quote(&id)))?;
     invocation.io.say(format_args!("Policy {} deleted successfully", quote(&id)));
+
+    if let Some(warning) = answer.headers.get("x-curule-warning") {
+        invocation.io.complain(printable(warning.as_bytes()));
+    }
     Ok(0)
 }
 

@@ -1,12 +1,15 @@
 //! `/v1/acl/policies` and `/v1/acl/policy`.
 
 use cluster::tokens::endpoint::{PolicyDelete, PolicySet};
-use http::Method;
+use http::{HeaderName, Method};
 use state::acl::{Policy, PolicyList, PolicyRead};
 
 use super::{decoded, delete, id_below, one, refuse, run};
 use crate::Api;
 use crate::http::{Answer, Caller, Failure, Rendered, Reply, Request, read_options, serve_query};
+use crate::member::policy::warning_for_deletion;
+
+const WARNING: HeaderName = HeaderName::from_static("x-curule-warning");
 
 pub(super) async fn list(api: &Api, req: &Request, caller: &Caller) -> Result<Reply, Failure> {
     let options = read_options(api, req)?;
@@ -23,9 +26,18 @@ pub(super) fn serve<'a>(api: &'a Api, req: &'a mut Request, caller: &'a Caller) 
     };
     match req.method {
         Method::PUT => Box::pin(write(api, req, caller, id)),
-        Method::DELETE => Box::pin(async move { delete(api, caller, &PolicyDelete { policy_id: id }, "policy").await }),
+        Method::DELETE => Box::pin(remove(api, caller, id)),
         _ => Box::pin(read(api, req, caller, PolicyRead { policy_id: id, ..PolicyRead::default() })),
     }
+}
+
+async fn remove(api: &Api, caller: &Caller, policy_id: String) -> Result<Reply, Failure> {
+    let warning = warning_for_deletion(api, caller, &policy_id).await;
+    let reply = delete(api, caller, &PolicyDelete { policy_id }, "policy").await?;
+    let Some(warning) = warning else { return Ok(reply) };
+
+    tracing::warn!(target: "agent", "a policy was deleted. {warning}");
+    Ok(reply.with_header(WARNING, &warning))
 }
 
 async fn read(api: &Api, req: &Request, caller: &Caller, query: PolicyRead) -> Result<Reply, Failure> {

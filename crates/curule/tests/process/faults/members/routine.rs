@@ -132,6 +132,17 @@ fn permissions_change_without_a_restart_and_none_in_use_goes_silently() {
 }
 
 #[test]
+fn deleting_a_policy_names_the_members_that_lose_it() {
+    let founder = Founder::new(Host::new("s1"), &[]);
+    ["keys", "unused"].into_iter().for_each(|name| drop(founder.create_policy(name)));
+    let (_host, _client) = founder.add("c1", &["-policy=keys"]);
+    let delete = |name| founder.host.as_owner(&["acl", "policy", "delete", "-token", &founder.token, "-name", name]).1;
+
+    assert!(!delete("unused").contains("lost"));
+    assert!(delete("keys").contains(r#"These have lost the policy: "c1"."#));
+}
+
+#[test]
 fn permissions_say_where_the_operators_default_token_overrides_them() {
     let founder = Founder::new(Host::new("s1"), &[]);
     let (_host, client) = founder.add("c1", &[]);
