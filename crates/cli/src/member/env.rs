@@ -11,11 +11,13 @@ use state::member::HttpsOffer;
 
 use super::{ask, say_json};
 use crate::client::{CLIENT, Request};
-use crate::{Command, Exit, FORMAT, Invocation, file};
+use crate::{Command, Environment, Exit, FORMAT, Invocation, file};
 
 /// Where Linux and macOS keep the public authorities.
 const SYSTEM_BUNDLES: [&str; 3] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
+/// Keeps the `REQUESTS_CA_BUNDLE` from before the first run, such as a company's. A later run must not copy an old root.
+const BASE_BUNDLE: &str = "CURULE_BASE_CA_BUNDLE";
 
 const FLAGS: &[Flag] = &[
     Flag::new("ca-out", Kind::Text, "Writes the CA file to this path now, and prints only the variables."),
@@ -54,7 +56,8 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
 
     let files = match invocation.parsed.text("ca-out") {
         "" => storing_commands(&root),
-        path => store(path, &root).map_err(|error| format!("Error writing the CA file: {error}"))?,
+        path => store(path, &root, &invocation.io.environment)
+            .map_err(|error| format!("Error writing the CA file: {error}"))?,
     };
     if is_json {
         return say_json(invocation, &HttpsOffer { address, ca_certificate: root.pem() });
@@ -67,15 +70,16 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
     Ok(0)
 }
 
-/// python-consul ignores `CONSUL_CACERT`. Its library takes one file for all hosts, so that has the public authorities too.
+/// python-consul ignores `CONSUL_CACERT`. Its library takes one file for all hosts, so that has the other authorities too.
 /// Programs of other shells may be reading the files, so they are replaced whole.
 fn storing_commands(root: &Certificate) -> String {
     let name = state::member::key_id(&root.key_digest());
     format!(
         r#"export CONSUL_CACERT="$HOME/.config/curule/{name:.12}.pem"
+export {BASE_BUNDLE}="${{{BASE_BUNDLE}-${{REQUESTS_CA_BUNDLE-}}}}"
 mkdir -p "$HOME/.config/curule"
 printf '%s' '{}' >"$CONSUL_CACERT.$$"
-cat "$CONSUL_CACERT.$$" {} >"$CONSUL_CACERT.bundle.$$" 2>/dev/null || true
+if [ -n "${BASE_BUNDLE}" ]; then cat "$CONSUL_CACERT.$$" "${BASE_BUNDLE}"; else cat "$CONSUL_CACERT.$$" {}; fi >"$CONSUL_CACERT.bundle.$$" 2>/dev/null || true
 mv -f "$CONSUL_CACERT.$$" "$CONSUL_CACERT"
 mv -f "$CONSUL_CACERT.bundle.$$" "$CONSUL_CACERT.bundle"
 export REQUESTS_CA_BUNDLE="$CONSUL_CACERT.bundle""#,
@@ -85,14 +89,17 @@ export REQUESTS_CA_BUNDLE="$CONSUL_CACERT.bundle""#,
 }
 
 /// Does the same on this machine. Returns the commands that set the variables.
-fn store(path: &str, root: &Certificate) -> Result<String, String> {
+fn store(path: &str, root: &Certificate, environment: &Environment) -> Result<String, String> {
     let path = std::path::absolute(path).map_err(|error| go::reason(&error))?.display().to_string();
     let bundle = format!("{path}.bundle");
-    let public = SYSTEM_BUNDLES.iter().find_map(|path| std::fs::read(path).ok()).unwrap_or_default();
+    let base = environment.get(BASE_BUNDLE).or(environment.get("REQUESTS_CA_BUNDLE")).map_or("", String::as_str);
+    let others = [base].iter().chain(&SYSTEM_BUNDLES).find_map(|path| std::fs::read(path).ok()).unwrap_or_default();
 
     file::replace(Path::new(&path), root.pem().as_bytes(), 0o644)?;
-    file::replace(Path::new(&bundle), &[root.pem().as_bytes(), &public].concat(), 0o644)?;
-    Ok(format!("export CONSUL_CACERT={}\nexport REQUESTS_CA_BUNDLE={}", quoted(&path), quoted(&bundle)))
+    file::replace(Path::new(&bundle), &[root.pem().as_bytes(), &others].concat(), 0o644)?;
+
+    let variables = [("CONSUL_CACERT", path.as_str()), (BASE_BUNDLE, base), ("REQUESTS_CA_BUNDLE", &bundle)];
+    Ok(variables.map(|(name, value)| format!("export {name}={}", quoted(value))).join("\n"))
 }
 
 /// One word for a POSIX shell.

@@ -363,6 +363,25 @@ fn the_ca_file_for_https_outlives_renewals_and_rotations() {
 }
 
 #[test]
+fn the_ca_bundle_keeps_a_companys_authorities_but_no_earlier_root() {
+    let first = Host::new("s1");
+    first.home.write("etc/https.hcl", &format!("ports {{ https = {} }}", free_port()));
+    let founder = Founder::new(first, &[]);
+    let laptop = tempfile::tempdir().unwrap();
+    fs::write(laptop.path().join("company.pem"), "the company's\n").unwrap();
+
+    for flag in ["", "-ca-out=ca.pem"] {
+        let ask = format!("CONSUL_HTTP_SSL=false \"$0\" cluster env -http-addr={} {flag}", founder.host.http);
+        let script = format!("eval \"$({ask})\"; eval \"$({ask})\"; cat \"$REQUESTS_CA_BUNDLE\"");
+        let mut shell = Command::new("sh");
+        shell.args(["-euc", &script, env!("CARGO_BIN_EXE_curule")]).current_dir(laptop.path());
+
+        let (code, bundle) = exit_of(shell.env("HOME", laptop.path()).env("REQUESTS_CA_BUNDLE", "company.pem"));
+        assert_eq!((code, bundle.matches("BEGIN").count(), bundle.matches("company").count()), (0, 1, 1), "{bundle}");
+    }
+}
+
+#[test]
 fn exit_codes_tell_a_script_whether_to_try_again() {
     let founder = Founder::new(Host::new("s1"), &[]);
     let other = Founder::new(Host::new("s1"), &[]);
