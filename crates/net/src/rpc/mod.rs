@@ -13,6 +13,7 @@ mod enrollment;
 mod first_byte;
 mod inbox;
 mod movable;
+mod own_wakes;
 mod pool;
 mod pulse;
 mod serve;

@@ -19,6 +19,7 @@ use yamux::{Config, Connection, DEFAULT_CREDIT, Mode};
 
 use super::carrier::Carrier;
 use super::conversation::{Common, converse};
+use super::own_wakes::OwnWakes;
 use super::pulse::Pulse;
 use super::stream::{BoxedStream, MuxStream, Watched};
 use crate::gathering::Gathering;
@@ -33,6 +34,7 @@ pub(super) struct Session<S> {
     /// Set once other tasks have had their chance to add frames: how many bytes were collected before that.
     gathered_from: Option<usize>,
     gathering: Gathering,
+    own_wakes: OwnWakes,
     pulse: Arc<Pulse>,
     keep_alive: Duration,
     timeout: Duration,
@@ -82,6 +84,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
             carrier,
             gathered_from: None,
             gathering: Gathering::default(),
+            own_wakes: OwnWakes::new(),
             pulse,
             keep_alive,
             timeout,
@@ -116,7 +119,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
     /// in one write.
     fn poll_turn(&mut self, cx: &mut Context<'_>, wanted: bool) -> Poll<Option<SessionEvent>> {
         // Always poll this first: only this drives the connection and removes streams that were dropped.
-        if let Poll::Ready(opened) = self.connection.poll_next_inbound(cx) {
+        if let Poll::Ready(opened) = self.own_wakes.poll(cx, |cx| self.connection.poll_next_inbound(cx)) {
             return Poll::Ready(Some(match opened {
                 Some(Ok(stream)) => SessionEvent::Opened(MuxStream::new(stream)),
                 Some(Err(error)) => SessionEvent::Over(error.to_string()),
