@@ -6,7 +6,8 @@ use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{RsaEncoding, RsaKeyPair};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use rustls_pemfile::Item;
+use rustls::pki_types::PrivateKeyDer;
+use rustls::pki_types::pem::PemObject as _;
 use serde_json::Value;
 
 /// An assertion is used at once. Its lifetime allows for a clock that is behind.
@@ -22,9 +23,9 @@ pub(crate) fn sign(
     encoding: &'static dyn RsaEncoding,
 ) -> Result<String, String> {
     let unusable = "the private key cannot be used: it must be an RSA key in PEM, without a password";
-    let key = rustls_pemfile::read_all(&mut pem.as_bytes()).map_while(Result::ok).find_map(|item| match item {
-        Item::Pkcs1Key(key) => RsaKeyPair::from_der(key.secret_pkcs1_der()).ok(),
-        Item::Pkcs8Key(key) => RsaKeyPair::from_pkcs8(key.secret_pkcs8_der()).ok(),
+    let key = PrivateKeyDer::pem_reader_iter(pem.as_bytes()).map_while(Result::ok).find_map(|item| match item {
+        PrivateKeyDer::Pkcs1(key) => RsaKeyPair::from_der(key.secret_pkcs1_der()).ok(),
+        PrivateKeyDer::Pkcs8(key) => RsaKeyPair::from_pkcs8(key.secret_pkcs8_der()).ok(),
         _ => None,
     });
     let key = key.ok_or(unusable)?;

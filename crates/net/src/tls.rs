@@ -33,6 +33,7 @@ use p521::P521;
 use rustls::SupportedProtocolVersion;
 use rustls::client::ResolvesClientCert;
 use rustls::crypto::{CryptoProvider, SupportedKxGroup, aws_lc_rs};
+use rustls::pki_types::pem::{PemObject as _, SectionKind};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use verifier::{Name, Verifier};
 use x509::{Certificate, Demand, Purpose, Roots};
@@ -256,7 +257,7 @@ pub fn certificates(pem: &[u8]) -> Vec<CertificateDer<'static>> {
 
     let mut found = Vec::new();
     for block in bounds.windows(2) {
-        found.extend(rustls_pemfile::certs(&mut &pem[block[0]..block[1]]).filter_map(Result::ok));
+        found.extend(CertificateDer::pem_reader_iter(&pem[block[0]..block[1]]).filter_map(Result::ok));
     }
     found
 }
@@ -283,13 +284,12 @@ pub fn check_certificates(pem: &str) -> Result<(), &'static str> {
 /// The first public key in a PEM text, standalone or in a certificate, as DER (`SubjectPublicKeyInfo`).
 #[must_use]
 pub fn public_key(pem: &str) -> Option<Vec<u8>> {
-    match rustls_pemfile::read_one(&mut pem.as_bytes()).ok()?? {
-        rustls_pemfile::Item::SubjectPublicKeyInfo(key) => Some(key.as_ref().to_vec()),
+    match <(SectionKind, Vec<u8>)>::from_pem_reader(pem.as_bytes()).ok()? {
+        (SectionKind::PublicKey, der) => Some(der),
         // Compat: Go ignores the label, and HashiCorp's auto_config tutorial labels a bare key as a certificate.
-        rustls_pemfile::Item::X509Certificate(der) if SubjectPublicKeyInfo::from_der(&der).is_ok() => {
-            Some(der.to_vec())
-        }
-        rustls_pemfile::Item::X509Certificate(der) => {
+        (SectionKind::Certificate, der) if SubjectPublicKeyInfo::from_der(&der).is_ok() => Some(der),
+        (SectionKind::Certificate, der) => {
+            let der = CertificateDer::from(der);
             let certificate = rustls::server::ParsedCertificate::try_from(&der).ok()?;
             Some(certificate.subject_public_key_info().as_ref().to_vec())
         }

@@ -123,7 +123,7 @@ impl<'a> Application<'a> {
 
     /// `pem` has the certificate, its chain and its key.
     fn assertion(&self, pem: &str) -> Result<String, String> {
-        let chain: Vec<_> = rustls_pemfile::certs(&mut pem.as_bytes()).map_while(Result::ok).collect();
+        let chain = net::tls::certificates(pem.as_bytes());
         let own = chain.first().ok_or("no certificate in PEM; PKCS #12 files are not supported yet")?;
         let mut header =
             json!({"alg": "PS256", "typ": "JWT", "x5t#S256": URL_SAFE_NO_PAD.encode(digest(&SHA256, own))});

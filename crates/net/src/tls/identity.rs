@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rustls::crypto::aws_lc_rs;
+use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SigningKey, SingleCertAndKey};
 use x509_parser::parse_x509_certificate;
@@ -84,8 +85,7 @@ pub(super) fn private_key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, &'static
     if pem.windows(b"ENCRYPTED".len()).any(|window| window == b"ENCRYPTED") {
         return Err("tls: the private key is encrypted, which is not supported; store it without a passphrase");
     }
-    let found = rustls_pemfile::private_key(&mut &*pem).ok().flatten();
-    found.ok_or("tls: failed to find any PEM data in key input")
+    PrivateKeyDer::from_pem_reader(pem).map_err(|_| "tls: failed to find any PEM data in key input")
 }
 
 /// Why a key cannot sign. The size of an RSA key is also in the certificate.

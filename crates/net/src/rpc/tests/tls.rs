@@ -164,7 +164,7 @@ async fn inbound_tls_uses_the_configured_versions_and_suites() {
     let open = authority.settings(SERVER);
     let mut roots = rustls::RootCertStore::empty();
     let pem = std::fs::read(authority.file("ca.pem")).unwrap();
-    roots.add_parsable_certificates(rustls_pemfile::certs(&mut pem.as_slice()).map(Result::unwrap));
+    roots.add_parsable_certificates(crate::tls::certificates(&pem));
     let config = rustls::ClientConfig::builder_with_provider(aws_lc_rs::default_provider().into())
         .with_protocol_versions(&[&rustls::version::TLS12])
         .unwrap()
@@ -196,8 +196,8 @@ async fn servers_are_called_with_the_versions_and_suites_of_the_caller() {
         .unwrap()
         .with_no_client_auth()
         .with_single_cert(
-            rustls_pemfile::certs(&mut chain.as_slice()).map(Result::unwrap).collect(),
-            rustls_pemfile::private_key(&mut key.as_slice()).unwrap().unwrap(),
+            crate::tls::certificates(&chain),
+            rustls::pki_types::pem::PemObject::from_pem_slice(&key).unwrap(),
         );
     let acceptor = TlsAcceptor::from(Arc::new(config.unwrap()));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
