@@ -110,6 +110,10 @@ impl ResponseCache {
         }
     }
 
+    pub(crate) fn bytes(&self) -> usize {
+        self.kept.read().bytes
+    }
+
     /// Whether this key was requested recently; one-off requests are not worth caching. False positives and false
     /// negatives are both possible.
     #[must_use]

@@ -58,6 +58,19 @@ impl Server {
         self.shared.meters.services.count_in("health", query, is_empty);
     }
 
+    /// The sizes of the parts of this server that grow with use, each up to its limit.
+    #[must_use]
+    pub fn memory_by_part(&self) -> [(&'static str, usize); 5] {
+        let (state, changes) = self.state_with_short_history();
+        [
+            ("responses", self.shared.answers.bytes()),
+            ("tokens", self.shared.tokens.bytes()),
+            ("changes", changes.bytes()),
+            ("timelines", state.timeline_bytes()),
+            ("receipts", state.receipt_bytes()),
+        ]
+    }
+
     /// Sets the gauges; call it in each interval of the metrics. `alive` has the node IDs of the servers that are alive
     /// in the gossip pool.
     pub async fn report(&self, alive: &[String]) {

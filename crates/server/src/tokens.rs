@@ -110,6 +110,10 @@ impl Tokens {
         }
     }
 
+    pub(crate) fn bytes(&self) -> usize {
+        self.kept.read().by_secret.bytes()
+    }
+
     /// Stores a token resolved by another datacenter; `None` means that it is unknown there.
     pub(crate) fn told(&self, token: &Secret, resolved: Option<RemoteToken>, applied: Index) {
         let mut told = self.told.write();

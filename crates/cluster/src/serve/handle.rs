@@ -199,6 +199,21 @@ impl Cluster {
         self.offline_answers().is_some_and(|answers| answers.look(Answers::has_answers)) && !tokens.denies_while_down()
     }
 
+    /// The sizes of the parts of this agent that grow with use, each up to its limit.
+    #[must_use]
+    pub fn memory_by_part(&self) -> Vec<(&'static str, usize)> {
+        match &self.side {
+            Side::Server(features) => {
+                let mut parts = features.server.memory_by_part().to_vec();
+                parts.push(("large_responses", features.views.bytes()));
+                parts
+            }
+            Side::Client { tokens, answers } => {
+                vec![("responses", answers.look(Answers::bytes).into_iter().sum()), ("tokens", tokens.bytes())]
+            }
+        }
+    }
+
     pub fn set_call_limits(&self, limits: CallLimits) {
         if let Some(answers) = self.client_answers() {
             let interval = |per_second: f64| Duration::from_secs_f64(per_second.recip().clamp(1e-9, 1e9));

@@ -133,6 +133,11 @@ impl TokenCache {
         TokenCache { settings, ..TokenCache::default() }
     }
 
+    pub(crate) fn bytes(&self) -> usize {
+        let tokens = self.lookups.lock().kept.bytes();
+        tokens + self.parsed.bytes()
+    }
+
     /// An empty cache with the same settings.
     pub(crate) fn another(&self) -> Self {
         TokenCache::new(self.settings)

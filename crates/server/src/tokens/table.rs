@@ -79,7 +79,8 @@ impl<T> TokenTable<T> {
         }
     }
 
-    fn bytes(&self) -> usize {
+    #[must_use]
+    pub fn bytes(&self) -> usize {
         self.grants_bytes + self.tokens.len() * TOKEN_BYTES
     }
 

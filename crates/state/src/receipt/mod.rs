@@ -30,6 +30,8 @@ const ROWS_MAX: usize = 131_072;
 const RECEIPTS_PER_ORIGIN_MAX: usize = 16_384;
 const BYTES_MAX: usize = 32 << 20;
 const BYTES_PER_ORIGIN_MAX: usize = 4 << 20;
+/// The memory of an origin or a receipt, without its outcome.
+const ROW_BYTES: usize = 256;
 
 /// Why an attempt is not applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -89,6 +91,12 @@ impl State {
     #[must_use]
     pub fn keeps_receipts(&self) -> bool {
         self.level >= Level::RECEIPTS && self.migration.is_none()
+    }
+
+    /// An estimate of the table's memory.
+    #[must_use]
+    pub fn receipt_bytes(&self) -> usize {
+        self.receipts.bytes + self.receipts.rows * ROW_BYTES
     }
 
     /// Decides whether the next entry of the log may apply this attempt.

@@ -35,6 +35,12 @@ impl State {
     pub fn health_index(&self) -> Index {
         self.indexes.max(&[index::SERVICES, index::CHECKS]).max(self.restored)
     }
+
+    /// What all timelines count against their limit.
+    #[must_use]
+    pub fn timeline_bytes(&self) -> usize {
+        self.timelines.bytes
+    }
 }
 
 /// Counts the instances of all services, in the order of their names. Those that have died since `since` follow.

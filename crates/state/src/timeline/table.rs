@@ -28,7 +28,7 @@ pub(crate) struct Table {
     services: ByteMap<Arc<Head>>,
     /// By service name, node and ID.
     tracks: ByteMap<Arc<Track>>,
-    bytes: usize,
+    pub(super) bytes: usize,
 }
 
 /// What all timelines lack.

@@ -51,6 +51,12 @@ impl History {
         History { floor, ..History::default() }
     }
 
+    /// In a reader's clone, this may lack the newest chunk.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Appends a commit and drops the oldest ones beyond `bytes_max`. Returns whether readers need a new clone.
     pub fn push(&mut self, commit: Commit, bytes_max: usize) -> bool {
         let (index, bytes) = (commit.index, added_bytes(commit.index, &commit.changes));

@@ -13,9 +13,13 @@ pub fn record_version(version: &'static str) {
 }
 
 impl Agent {
-    /// Sets the gauges of the gossip pools and, on a server, those of raft and autopilot.
+    /// Sets the gauges of the gossip pools and the caches and, on a server, those of raft and autopilot.
     pub async fn report_health(&self) {
         self.report_pools().await;
+        for (part, bytes) in self.cluster().memory_by_part() {
+            gauge!("curule.memory.bytes", "part" => part).set(bytes as f64);
+        }
+
         if let Some(features) = self.cluster().features() {
             let members = self.lan_view().unwrap_or_default();
             let alive: Vec<String> =

@@ -42,6 +42,10 @@ impl Default for Views {
 }
 
 impl Views {
+    pub(super) fn bytes(&self) -> usize {
+        self.0.lock().bytes
+    }
+
     /// Reads the current view. `None` if this token must run the query.
     pub(super) fn read<T>(
         &self,

@@ -26,6 +26,10 @@ impl Default for ParsedRules {
 }
 
 impl ParsedRules {
+    pub(super) fn bytes(&self) -> usize {
+        self.0.lock().bytes
+    }
+
     /// It holds no lock while it parses.
     pub(super) fn parse(&self, text: &str) -> Result<Arc<Rules>, BadRules> {
         let digest = Rules::digest_of(text, Syntax::Current);

@@ -7,7 +7,9 @@ use std::process::Command;
 
 use conformance::{Agent, Missing, Value, free_port, json, skipped};
 
-use crate::fixture::{Fixture, leading};
+use crate::clusters::cluster_acl::{ACL, ROOT};
+use crate::clusters::datacenters::server;
+use crate::fixture::{Fixture, client, leading};
 use crate::harness::{Home, Process, wait_until};
 
 const TELEMETRY: &str = r#"telemetry { prometheus_retention_time = "5m" disable_hostname = true }"#;
@@ -84,6 +86,35 @@ fn requests_are_counted_exactly() {
             r#"consul_state_config_entries{datacenter="dc1",kind="mesh"}"#,
         ],
     );
+}
+
+#[test]
+fn each_part_that_grows_reports_its_size() {
+    let config = format!("{TELEMETRY}\n{ACL}");
+    let server = server("dc1", "s1", &config, None);
+    let (_home, client) = client("c1", &config, std::slice::from_ref(&server));
+
+    for id in 0..80 {
+        let service = json!({"ID": format!("web-{id}"), "Service": "web"});
+        let body = json!({"Node": "n", "Address": "127.0.0.9", "Service": service});
+        let register = || client.put_json("/v1/catalog/register", &body).header("X-Consul-Token", ROOT).send();
+        wait_until("the instance is registered", || register().code == 200);
+    }
+    for path in ["health/service/web", "catalog/service/web", "catalog/service/web", "agent/self"] {
+        client.get(format!("/v1/{path}")).header("X-Consul-Token", ROOT).status(200);
+    }
+
+    let on_server = ["responses", "large_responses", "tokens", "changes", "timelines", "receipts"];
+    for (agent, parts) in [(&server.1, &on_server[..]), (&client, &["responses", "tokens"])] {
+        for part in parts {
+            let series = format!(r#"consul_curule_memory_bytes{{part="{part}"}} "#);
+            wait_until(&series, || {
+                let text =
+                    agent.get("/v1/agent/metrics?format=prometheus").header("X-Consul-Token", ROOT).send().text();
+                text.lines().any(|line| line.strip_prefix(&series).is_some_and(|bytes| bytes != "0"))
+            });
+        }
+    }
 }
 
 #[test]
