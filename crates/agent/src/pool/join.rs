@@ -45,15 +45,10 @@ impl Pool {
     pub(super) async fn join_configured(&self, addresses: &[String]) -> Result<usize, String> {
         let mut errors = Vec::new();
         let addresses = discovered(addresses, &mut errors).await;
-        self.join_seeds(&addresses, errors).await.map_err(|failure| failure.text)
-    }
-
-    /// Joins at addresses that the operator has named. A server there wins over another one with its name.
-    pub(super) async fn join_seeds(&self, addresses: &[String], mut errors: Vec<String>) -> Result<usize, JoinFailure> {
-        let peers = self.resolve_peers(addresses, &mut errors).await;
+        let peers = self.resolve_peers(&addresses, &mut errors).await;
 
         self.prefer_seeds(&peers).await;
-        self.join_resolved(peers, errors).await
+        self.join_resolved(peers, errors).await.map_err(|failure| failure.text)
     }
 
     pub(super) async fn join_any(&self, addresses: &[String], mut errors: Vec<String>) -> Result<usize, JoinFailure> {

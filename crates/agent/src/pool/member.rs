@@ -1,6 +1,6 @@
 //! One gossip pool: the handle to its state machine, pending requests, and the member list.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -462,11 +462,6 @@ impl Pool {
     pub(super) async fn claimants(&self) -> Vec<Member> {
         let list = |serf: &mut Serf, _, _: &mut Vec<Output>| serf.claimants().collect();
         self.shared.handle.run(list).await.unwrap_or_default()
-    }
-
-    pub(super) async fn ban_copies(&self, histories: BTreeSet<u64>) -> BTreeSet<u64> {
-        let ban = move |serf: &mut Serf, _, _: &mut Vec<Output>| serf.ban_copies(histories);
-        self.shared.handle.run(ban).await.unwrap_or_default()
     }
 
     pub(super) async fn doubles(&self) -> Vec<String> {

@@ -7,7 +7,6 @@
 //! its file before it is acknowledged.
 
 mod coordinates;
-mod copies;
 pub(crate) mod datacenters;
 mod gateways;
 mod join;
@@ -431,12 +430,7 @@ impl Agent {
     /// Like [`Agent::join`] for the LAN pool, with the kind of the error.
     pub(crate) async fn join_lan(&self, address: &str) -> Result<(), JoinFailure> {
         let pool = self.pool(false).ok_or_else(|| JoinFailure::from(NO_POOL.to_owned()))?;
-        let addresses = [address.to_owned()];
-        // A server changes its history only by `discard-history`.
-        match self.cluster().server() {
-            Some(_) => pool.join_any(&addresses, Vec::new()).await?,
-            None => pool.join_seeds(&addresses, Vec::new()).await?,
-        };
+        pool.join_any(&[address.to_owned()], Vec::new()).await?;
 
         self.shared.joined.notify_one();
         Ok(())

@@ -17,8 +17,8 @@ use crate::pool::pin::{Followed, Saved};
 use crate::pool::probe::PROBE_INTERVAL;
 use crate::pool::server_versions::advertised;
 
-/// The member list is read this often, even without a change notification. A refused claim causes none.
-const POLL_INTERVAL: Duration = Duration::from_secs(10);
+/// The member list is read this often, even without a change notification.
+const POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// How long a new agent that knows one server waits for the other addresses of `retry_join`.
 const SECOND_SERVER_WAIT: Duration = Duration::from_millis(500);
 /// A server may take connections and still not let the agent join.
@@ -113,7 +113,6 @@ impl Agent {
         let mut up = BTreeSet::new();
 
         loop {
-            let claims = self.claims().await;
             let members = self.lan_view().unwrap_or_default();
             self.cluster().versions().follow(&members.iter().filter_map(advertised).collect::<Vec<_>>());
 
@@ -121,7 +120,7 @@ impl Agent {
             let candidates = members
                 .iter()
                 .filter_map(|member| candidate(member, &self.settings().datacenter, || self.source_of(member.address)));
-            servers.choose_among(if self.is_expelled() { Vec::new() } else { candidates.collect() }, &claims);
+            servers.choose_among(if self.is_expelled() { Vec::new() } else { candidates.collect() });
 
             let selection = selections.borrow_and_update().clone();
             if let Some((answers, id)) = self.cluster().client_answers().zip(selection.pin.cluster) {
@@ -137,8 +136,6 @@ impl Agent {
             let all = members.iter().filter(|member| consul::server(member).is_some());
             names.extend(all.filter_map(|server| Identity::read(&server.tags).cluster).map(|id| id.to_string()));
             self.note_servers_up(&mut up, names);
-
-            servers.note_copies(self.ban_copies(&selection, &members).await);
 
             members_before = members.len();
             before = selection;
@@ -172,12 +169,6 @@ fn log_change(before: &Selection, now: &Selection) {
         tracing::warn!(
             target: "agent",
             "an empty server leads alone. This agent waits 5 minutes for its own servers; `curule join` ends that"
-        );
-    }
-    if !now.copies.is_subset(&before.copies) {
-        tracing::warn!(
-            target: "agent",
-            "copies of the servers run with this gossip key. This agent uses one only after `curule join` to its address"
         );
     }
 

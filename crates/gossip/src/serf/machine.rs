@@ -3,7 +3,7 @@
 //! Invariants: all outputs of a call are in `out` when it returns; a leave goes through its three phases in order and
 //! ends in [`Output::Left`], whatever happens meanwhile.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -360,11 +360,6 @@ impl Serf {
     /// elsewhere, and the old ones may return.
     pub fn prefer_seeds(&mut self, now: Now, addresses: Vec<SocketAddr>) {
         self.pool.seeds = Some((addresses, now + SEEDS_COUNT_FOR));
-    }
-
-    /// Refuses the servers of these histories from now on. Returns those that were refused since the last call.
-    pub fn ban_copies(&mut self, histories: BTreeSet<u64>) -> BTreeSet<u64> {
-        self.pool.bans.replace(histories)
     }
 
     /// Takes the other members for failed, without telling any member. The pool then merges with any cluster.

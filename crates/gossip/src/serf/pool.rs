@@ -21,7 +21,6 @@ use super::coordinates::Coordinates;
 use super::doubles::Doubles;
 use super::event::{Event, IncomingQueryId, MemberEvent, MemberEventKind, UserEvent};
 use super::events::{DedupResult, EVENT_SIZE_MAX, EventLog, QueryLog};
-use super::identity::bans::Bans;
 use super::identity::merge;
 use super::lamport::{LamportClock, LamportTime};
 use super::member::{Member, MemberStatus, Tags, decode_tags};
@@ -101,7 +100,6 @@ pub(super) struct Pool {
     pub(super) doubles: Doubles,
     /// The addresses of `retry_join`, and until when they decide between a server and its copy.
     pub(super) seeds: Option<(Vec<SocketAddr>, Now)>,
-    pub(super) bans: Bans,
     /// Messages to ourselves.
     loopback: VecDeque<Bytes>,
     ids: u64,
@@ -165,7 +163,6 @@ impl Pool {
             complaints: Complaints::default(),
             doubles: Doubles::default(),
             seeds: None,
-            bans: Bans::default(),
             loopback: VecDeque::new(),
             ids: 0,
             out: Vec::new(),

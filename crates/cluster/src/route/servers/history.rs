@@ -9,7 +9,6 @@
 //!
 //! Not here: the same check on a new connection, before gossip can tell (`strays.rs`).
 
-mod copies;
 #[cfg(test)]
 mod tests;
 
@@ -19,8 +18,6 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::copies::Claim;
-use self::copies::Copies;
 use super::Reply;
 
 /// A restarted agent may hear of another history first. For this long, it returns to the one that it has saved.
@@ -79,8 +76,6 @@ pub struct Selection {
     pub refuses_stand_in: bool,
     /// Servers of another history are not used yet, because the own ones may reboot.
     pub awaits_history: bool,
-    /// The histories that run on copies of its servers. Gossip must refuse them.
-    pub copies: BTreeSet<u64>,
 }
 
 /// A history that has served beside another. A write to the other one would be discarded by the operator's order.
@@ -106,7 +101,6 @@ pub(super) struct Selector {
     /// When the operator has ordered a join. A pong with a leader ends that.
     ordered_at: Option<Duration>,
     stand_in_since: Option<Duration>,
-    copies: Copies,
 }
 
 impl Selector {
@@ -120,18 +114,8 @@ impl Selector {
         &self.selection
     }
 
-    /// Whether a rule needs pongs of the servers in use.
-    pub(super) fn wants_pings(&self) -> bool {
-        self.selection.is_divided || self.copies.has_suspects()
-    }
-
-    pub(super) fn follow(&mut self, candidates: Vec<Candidate>, claims: &[Claim]) {
-        self.copies.follow(claims, &candidates, &self.selection.servers);
+    pub(super) fn follow(&mut self, candidates: Vec<Candidate>) {
         self.candidates = candidates;
-    }
-
-    pub(super) fn note_copies(&mut self, histories: BTreeSet<u64>, now: Duration) {
-        histories.into_iter().for_each(|history| self.copies.note(history, now));
     }
 
     pub(super) fn obey_join(&mut self, now: Duration) {
@@ -142,10 +126,6 @@ impl Selector {
     }
 
     pub(super) fn take_reply(&mut self, server: SocketAddr, reply: Reply, now: Duration) {
-        if matches!(reply, Reply::Pong { leader: Some(_) }) {
-            self.copies.note_serving(server, now);
-        }
-
         let Selection { pin, servers, is_divided: true, .. } = &self.selection else { return };
         if !servers.iter().any(|used| used.address == server) {
             return;
@@ -204,14 +184,7 @@ impl Selector {
 
         let is_home = self.home.is_some_and(|home| pin.history == Some(home.history));
         pin.has_rival = is_home || pin.has_rival && self.starting_until.is_some();
-        self.selection = Selection {
-            pin,
-            servers: live,
-            is_divided,
-            refuses_stand_in,
-            awaits_history,
-            copies: self.copies.running(now),
-        };
+        self.selection = Selection { pin, servers: live, is_divided, refuses_stand_in, awaits_history };
     }
 
     /// The waits of rules 3 and 5. Returns whether it has removed a server.

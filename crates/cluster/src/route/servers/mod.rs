@@ -13,7 +13,6 @@ mod strays;
 mod tests;
 mod waiting;
 
-use std::collections::BTreeSet;
 use std::future::pending;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -27,7 +26,7 @@ pub(crate) use self::datacenters::Datacenter;
 pub use self::datacenters::Datacenters;
 pub use self::detector::{Detector, Effect, Probe, Reply, SLOW, Scope, Tick};
 use self::history::Selector;
-pub use self::history::{Candidate, Claim, ELECTION_MAX, Pin, Selection, Source};
+pub use self::history::{Candidate, ELECTION_MAX, Pin, Selection, Source};
 pub(crate) use self::prober::Prober;
 pub use self::prober::{FORWARD_TIMEOUT, PORT_TIMEOUT, PROBE_TIMEOUT};
 pub(crate) use self::strays::{Expected, PeersQuestion, Vetter, Vetting};
@@ -89,14 +88,9 @@ impl Servers {
         self.0.selection.subscribe()
     }
 
-    /// Gives a client agent the servers that gossip knows, and those that it has refused.
-    pub fn choose_among(&self, candidates: Vec<Candidate>, claims: &[Claim]) {
-        self.select(|selector, _| selector.follow(candidates, claims));
-    }
-
-    /// Gossip has just refused these copies, so they still run.
-    pub fn note_copies(&self, histories: BTreeSet<u64>) {
-        self.select(|selector, now| selector.note_copies(histories, now));
+    /// Gives a client agent the servers that gossip knows.
+    pub fn choose_among(&self, candidates: Vec<Candidate>) {
+        self.select(|selector, _| selector.follow(candidates));
     }
 
     /// Call it after the operator's `join`.
@@ -181,7 +175,7 @@ impl Servers {
             loop {
                 sleep(SELECT_INTERVAL).await;
                 self.select(|_, _| {});
-                if self.0.selector.lock().as_ref().is_some_and(Selector::wants_pings) {
+                if self.0.selection.borrow().is_divided {
                     let used = self.addresses(|_| true);
                     self.tell(|detector, now| used.into_iter().for_each(|server| detector.doubt(server, now)));
                 }

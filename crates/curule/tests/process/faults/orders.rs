@@ -2,10 +2,8 @@
 
 use std::fs;
 
-use conformance::{Agent, json};
-use nix::sys::signal::Signal;
+use conformance::Agent;
 
-use crate::faults::repairs::copy;
 use crate::faults::upkeep::{Server, three, voters, writes};
 use crate::fixture::{FAST, Fixture, client, lan, leading, server, this};
 use crate::harness::{Home, wait_until};
@@ -106,56 +104,5 @@ fn a_client_agent_does_not_write_to_an_empty_server_that_stands_in_for_three() {
 
         let _others: Vec<_> = stopped.iter().map(|(_, home)| home.start_alone()).collect();
         wait_until("all have the old data", || has(&agent, "kept") && has(&stand_in, "kept"));
-    });
-}
-
-#[test]
-fn a_client_agent_does_not_move_to_staging_while_production_is_off() {
-    in_own_network(|net| {
-        let nodes = [1, 2, 8, 9].map(|number| net.node(number));
-        let [production, staging] = [0, 1].map(|at| nodes[at].houses(Home::durable().config(FAST).flag("-node=s1")));
-        let [home, later_home] = [2, 3].map(|at| {
-            let home = Home::bare().config(FAST).config(r#"performance { rpc_hold_timeout = "1s" }"#);
-            let data = format!("-data-dir={}", home.data_dir().display());
-            nodes[at].houses(home.flag(data).flag(format!("-node=c{at}")))
-        });
-        let agent = home.start_alone();
-        let greet = |server: &Agent| server.put(format!("/v1/agent/join/{}", lan(&agent)), "").send();
-
-        let original = production.start();
-        greet(&original);
-        wait_until("production has a key", || writes(&agent, "first"));
-        original.crash();
-        copy(&production.data_dir(), &staging.data_dir());
-        let original = production.start();
-        wait_until("production is back", || greet(&original).code == 200 && writes(&agent, "production"));
-
-        let id = fs::read_to_string(staging.data_dir().join("node-id")).expect("the server has run");
-        let peers = json!([{"id": id, "address": format!("{}:8300", nodes[1].address())}]);
-        fs::write(staging.data_dir().join("raft/peers.json"), peers.to_string()).expect("the directory is ours");
-        let copied = staging.start();
-        wait_until("the agent knows the copy", || {
-            greet(&copied);
-            home.log().contains("copies of the servers run")
-        });
-
-        // This one never hears a claim beside the original.
-        copied.signal(Signal::SIGSTOP);
-        let newcomer = later_home.start_alone();
-        wait_until("the new agent has the news", || {
-            original.put(format!("/v1/agent/join/{}", lan(&newcomer)), "").send();
-            newcomer.get("/v1/agent/members").send().text().contains("curule_copy") && has(&newcomer, "production")
-        });
-        original.crash();
-        copied.signal(Signal::SIGCONT);
-
-        wait_until("it refuses the copy", || {
-            copied.put(format!("/v1/agent/join/{}", lan(&newcomer)), "").send();
-            later_home.log().contains("runs a copy of the server s1")
-        });
-        assert!(!writes(&agent, "lost") && !writes(&newcomer, "lost"));
-
-        newcomer.put(format!("/v1/agent/join/{}", lan(&copied)), "").status(200);
-        wait_until("the order wins", || writes(&newcomer, "ordered") && has(&copied, "ordered"));
     });
 }

@@ -6,7 +6,6 @@
 //!
 //! Invariants: an ID binds only while a live server announces it. The WAN pool joins clusters, so it has only sides.
 
-pub(super) mod bans;
 pub(super) mod merge;
 pub mod remote;
 #[cfg(test)]
@@ -89,7 +88,7 @@ pub(super) fn has_moved<'m>(
 
 /// Whether a voter takes its name from a server of another history, such as a copy that got it during a reboot.
 ///
-/// The name goes to the one at an address that `retry_join` or `join` has just named, or else to the one of the own history. In
+/// The name goes to the one at an address that `retry_join` has just named, or else to the one of the own history. In
 /// another datacenter, it goes to the one whose history has more live servers.
 pub(super) fn outranks<'m>(
     claimant: &Member,

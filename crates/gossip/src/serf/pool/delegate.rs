@@ -120,16 +120,7 @@ impl Delegate for Pool {
     }
 
     fn allow_alive(&mut self, peer: &Node) -> Result<(), String> {
-        let member = Member::candidate(peer);
-        let own = Identity::read(&self.config.tags).side;
-        let seeds = self.seeds.as_ref().map_or(&[][..], |(addresses, _)| addresses);
-
-        if self.bans.refuses(&member, own, seeds, self.roster.members()) {
-            let refusal = format!("{} runs a copy of the server {}", peer.address, peer.name);
-            self.doubles.note(&peer.name, refusal.clone());
-            return Err(refusal);
-        }
-        self.admission.admit(&[member]).inspect_err(|_| self.note_same_id(peer))
+        self.admission.admit(&[Member::candidate(peer)]).inspect_err(|_| self.note_same_id(peer))
     }
 
     fn foreign_members(&self, peers: &[Node]) -> Result<BTreeSet<String>, String> {

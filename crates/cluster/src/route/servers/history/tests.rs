@@ -4,8 +4,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::copies::SILENCE_MAX;
-use super::{Candidate, Claim, ELECTION_MAX, OUTAGE_MAX, Pin, Reply, STARTING, Selector, Source};
+use super::{Candidate, ELECTION_MAX, OUTAGE_MAX, Pin, Reply, STARTING, Selector, Source};
 
 fn address(name: &str) -> SocketAddr {
     ([10, 0, 0, name.as_bytes()[0]], 8300).into()
@@ -34,20 +33,15 @@ fn candidate(text: &str) -> Candidate {
 struct Agent {
     selector: Selector,
     now: Duration,
-    claims: Vec<Claim>,
 }
 
 impl Agent {
     fn restarted(self) -> Agent {
-        Agent { selector: Selector::new(self.pin(), self.now), ..self }
+        Agent { selector: Selector::new(self.pin(), self.now), now: self.now }
     }
 
     fn pin(&self) -> Pin {
         self.selector.selection().pin
-    }
-
-    fn knows_copy(&self) -> bool {
-        !self.selector.selection().copies.is_empty()
     }
 
     /// The servers that it uses after this time.
@@ -58,7 +52,7 @@ impl Agent {
     }
 
     fn sees(&mut self, pool: &str) -> String {
-        self.selector.follow(pool.split_whitespace().map(candidate).collect(), &self.claims);
+        self.selector.follow(pool.split_whitespace().map(candidate).collect());
         self.after(Duration::ZERO)
     }
 
@@ -175,42 +169,6 @@ fn a_starting_agent_does_not_take_a_copy_or_a_rival_for_its_history() {
         assert_eq!(agent.after(OUTAGE_MAX / 2), used);
         assert_ne!(agent.after(OUTAGE_MAX), "");
     }
-}
-
-/// A server of history 6 claims the name of A, and A then gives this reply.
-fn after_claim(reply: Reply) -> Agent {
-    let mut agent = follows(&[("A:1:5 B:1:5", "AB")]);
-    agent.claims = vec![Claim { name: "A".into(), history: 6 }];
-    agent.sees("A:1:5 B:1:5");
-    assert!(agent.selector.wants_pings());
-
-    agent.hears("A", reply);
-    agent.claims.clear();
-    agent
-}
-
-#[test]
-fn a_copy_is_remembered_while_it_runs() {
-    let mut agent = after_claim(leads());
-    agent.after(SILENCE_MAX / 2);
-    assert!(agent.knows_copy());
-
-    agent.selector.note_copies([6].into(), agent.now);
-    agent.after(SILENCE_MAX / 2);
-    assert!(agent.knows_copy());
-
-    agent.after(SILENCE_MAX / 2);
-    assert!(!agent.knows_copy());
-}
-
-#[test]
-fn a_recovery_at_new_addresses_is_no_copy() {
-    assert!(!after_claim(Reply::PingRefused).knows_copy());
-    assert!(!after_claim(Reply::Pong { leader: None }).knows_copy());
-
-    let mut agent = after_claim(leads());
-    agent.sees("A:1:5 B:1:6");
-    assert!(!agent.knows_copy());
 }
 
 #[test]
