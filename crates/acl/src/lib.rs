@@ -33,6 +33,11 @@ pub trait Authorizer: Send + Sync {
     /// The accessor id to show in permission errors, or `None` for the anonymous token.
     fn accessor(&self) -> Option<&str>;
 
+    /// Whether this is known to be the anonymous token. A token that is only forwarded has no accessor either.
+    fn is_anonymous(&self) -> bool {
+        false
+    }
+
     /// The user's name, if the token came from a single sign-on.
     fn subject(&self) -> Option<&str> {
         None

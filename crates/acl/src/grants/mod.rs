@@ -525,6 +525,10 @@ impl Authorizer for TokenAuthorizer {
         self.accessor.as_deref()
     }
 
+    fn is_anonymous(&self) -> bool {
+        self.accessor.is_none()
+    }
+
     fn subject(&self) -> Option<&str> {
         self.subject.as_deref()
     }

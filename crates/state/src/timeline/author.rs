@@ -64,7 +64,7 @@ impl Author {
 /// The token of a request. `None` without ACLs, and for an agent's own work.
 #[must_use]
 pub fn accessor_of(may: &dyn Authorizer) -> Option<&str> {
-    may.accessor().or_else(|| may.secret().map(|_| crate::acl::ANONYMOUS_ID))
+    may.accessor().or(may.is_anonymous().then_some(crate::acl::ANONYMOUS_ID))
 }
 
 impl State {

@@ -33,6 +33,18 @@ fn put(agent: &Agent, path: &str, body: &Value, token: &str) -> Value {
 }
 
 #[test]
+fn a_removal_names_no_token_without_acls() {
+    let cluster = Fixture::servers(1).clients(1).start();
+    let client = &cluster.clients[0].1;
+
+    put(client, "/v1/agent/service/register", &json!({"Name": "web"}), "");
+    client.put("/v1/agent/service/deregister/web", "").status(200);
+
+    let told = told(client, "web", "").join("; ");
+    assert!(told.contains("deregistered through agent") && !told.contains("token"), "{told}");
+}
+
+#[test]
 fn a_removal_names_its_agent_and_the_token_of_the_request() {
     let cluster = Fixture::servers(1).clients(1).acls().start();
     let server = &cluster.servers[0].1;
