@@ -105,8 +105,9 @@ impl Replica {
         }
 
         let cause = format!(
-            "this data directory is a copy: the server at {address} has the same node ID. Stop this one, or give it \
-             another node_name and an empty data directory"
+            "this data directory is a copy: the server at {address} has run beside it with the same node ID, and may \
+             have newer writes. If that server is in use, stop this one, or give it another node_name and an empty data \
+             directory. If the copies replace all servers, stop the old ones and recover the copies with peers.json"
         );
         self.news.leadership_changed = true;
         self.lose_data(cause, now)
