@@ -13,7 +13,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::VERSION;
 use super::tree::{DIRECTORY, FILE, PROGRAM, Tree};
-use crate::step::{output, run};
+use crate::step::{output, run, succeeds};
 
 /// A shell, an init process that reaps the children of script checks, a way to drop root, and the programs of Consul's
 /// image that health checks and entry points use.
@@ -80,7 +80,9 @@ fn programs(binary: &Path) -> Result<Tree> {
     root.copy("LICENSE", "usr/share/doc/curule/copyright", FILE)?;
     root.copy("packaging/image/docker-entrypoint.sh", ENTRYPOINT, PROGRAM)?;
     root.copy("packaging/image/su-exec", "usr/local/bin/su-exec", PROGRAM)?;
-    let linked = output(Command::new("ldd").arg(binary).args(PROGRAMS))?;
+    // `ldd` fails for a static program, such as the BusyBox of Ubuntu Server.
+    let dynamic = PROGRAMS.into_iter().filter(|program| succeeds(Command::new("ldd").arg(program)));
+    let linked = output(Command::new("ldd").arg(binary).args(dynamic))?;
     let libraries = linked.split_whitespace().filter(|word| word.starts_with('/') && !word.ends_with(':'));
     let files: BTreeSet<&str> = libraries.chain(PROGRAMS).collect();
     for file in &files {

@@ -25,8 +25,18 @@ use crate::step::{Steps, cargo, output, run};
 
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The Debian packages that building needs.
-pub(crate) const TOOLS: [&str; 10] =
-    ["dpkg-dev", "busybox", "python3-venv", "tini", "curl", "ca-certificates", "jq", "openssl", "dumb-init", "tzdata"];
+pub(crate) const TOOLS: [&str; 10] = [
+    "dpkg-dev",
+    "busybox:busybox",
+    "python3-venv",
+    "tini",
+    "curl",
+    "ca-certificates",
+    "jq",
+    "openssl",
+    "dumb-init",
+    "tzdata",
+];
 
 /// Packages `binary`, or else a fully optimized build.
 pub(crate) fn package(binary: Option<&str>) -> Result<()> {
