@@ -153,10 +153,13 @@ fn start(store: Box<dyn LogStore>, id: &str, founding: Option<Configuration>, pr
 }
 
 #[test]
-fn the_newest_recording_has_every_type_of_command() {
-    let recording = Recording::all(&format!("level-{}", Level::LATEST)).remove(0);
-    let log = disk::open(recording.dir()).unwrap();
-    let entries = log.entries(1, log.last_index() + 1, u64::MAX).unwrap();
+fn the_newest_recordings_have_every_type_of_command() {
+    let mut entries = Vec::new();
+    for recording in Recording::all(&format!("level-{}", Level::LATEST)) {
+        let log = disk::open(recording.dir()).unwrap();
+        entries.extend(log.entries(1, log.last_index() + 1, u64::MAX).unwrap());
+    }
+
     let (restores, commands): (Vec<_>, Vec<_>) = entries.iter().partition(|entry| restore::is_piece(&entry.data));
     assert!(!restores.is_empty());
     let recorded: BTreeSet<u8> =
