@@ -1,4 +1,4 @@
-//! Tells who loses a policy that is about to be deleted.
+//! Names the members and invitations that have a policy. The agent warns of them when that policy is deleted.
 
 use cluster::features::member::ClusterStatus;
 use server::ReadOptions;
@@ -11,7 +11,7 @@ use crate::http::Caller;
 /// The warning is sent in a header.
 const NAMES_MAX: usize = 10;
 
-/// `None` if no member or group has the policy, or if the caller may not see them.
+/// `None` if no member or invitation has the policy, or if the caller may not see them.
 pub(crate) async fn warning_for_deletion(api: &Api, caller: &Caller, policy_id: &str) -> Option<String> {
     if !api.agent.is_managed() {
         return None;
