@@ -2,11 +2,16 @@
 //!
 //! Invariants: `apply` calls these functions, so their results never change.
 
+use std::ops::Range;
+
 use super::Entry;
 use super::record::shortened;
 
 const OUTPUT_BYTES_MAX: usize = 512;
 const HIDDEN: &str = "<hidden>";
+/// A setting is secret if its name ends with one of these.
+const SECRET_NAMES: [&str; 9] =
+    ["password", "passwd", "pwd", "pass", "secret", "token", "apikey", "api_key", "access_key"];
 
 /// The start of a check's output, without passwords and queries.
 #[must_use]
@@ -60,13 +65,75 @@ pub(super) fn hide_credentials(entry: &mut Entry) {
 
 fn hide_in(text: &mut String) {
     if has_any(text, ['@', '?', '…']) {
-        *text = without_credentials(text);
+        *text = without_credentials(&without_spaced_passwords(text));
+    }
+    if has_any(text, ['=', '"']) {
+        *text = without_secret_settings(text);
     }
 }
 
 /// Most texts have none of the marks that a rule needs. A search for a single character is the fastest.
-fn has_any(text: &str, marks: [char; 3]) -> bool {
+fn has_any<const N: usize>(text: &str, marks: [char; N]) -> bool {
     marks.into_iter().any(|mark| text.contains(mark))
+}
+
+/// Hides the values of `password=value` and `"password": "value"`, as in connection strings, flags and JSON.
+fn without_secret_settings(text: &str) -> String {
+    let mut shown = String::new();
+    let mut rest = text;
+
+    while let Some(at) = rest.find(['=', ':']) {
+        let (before, after) = rest.split_at(at + 1);
+        let name = before.strip_suffix('=').or(before.strip_suffix("\":")).unwrap_or_default();
+        shown.push_str(before);
+        rest = after;
+
+        if is_secret_name(name.trim_end()) {
+            let value = value_in(after);
+            shown.extend([&after[..value.start], if value.is_empty() { "" } else { HIDDEN }]);
+            rest = &after[value.end..];
+        }
+    }
+    shown + rest
+}
+
+fn is_secret_name(name: &str) -> bool {
+    SECRET_NAMES.into_iter().any(|secret| {
+        let end = name.len().checked_sub(secret.len()).and_then(|start| name.get(start..));
+        end.is_some_and(|end| end.eq_ignore_ascii_case(secret))
+    })
+}
+
+/// Where the value is that this text begins with. It is inside of its quotes, or reaches to the next separator.
+fn value_in(text: &str) -> Range<usize> {
+    let value = text.trim_start_matches(' ');
+    let start = text.len() - value.len();
+    let closing = match value.chars().next() {
+        Some(quote @ ('"' | '\'')) => quote,
+        Some('{') => '}',
+        _ => return start..start + value.find(|c: char| c.is_whitespace() || c == ';').unwrap_or(value.len()),
+    };
+
+    let mut closings = value.match_indices(closing).map(|(at, _)| at);
+    let end = closings.find(|at| *at > 0 && !value[..*at].ends_with('\\'));
+    start + 1..start + end.unwrap_or(value.len())
+}
+
+/// A password with spaces makes its URL invalid, so programs quote that URL in their errors.
+fn without_spaced_passwords(text: &str) -> String {
+    let hide = |part: &str| {
+        let (user, after) = part.split_once(':')?;
+        let (password, place) = after.split_once('@')?;
+        let is_user = !user.contains(|c: char| c.is_whitespace() || "/[?@".contains(c));
+        let is_port = password.starts_with(|c: char| c.is_ascii_digit());
+
+        let is_password = is_user && !is_port && !password.starts_with(' ') && !password.contains(['\n', '"']);
+        (is_password && password.contains(' ')).then(|| [HIDDEN, "@", place].concat())
+    };
+
+    let mut parts = text.split_inclusive("://");
+    let first = parts.next().unwrap_or_default().to_owned();
+    parts.fold(first, |shown, part| shown + hide(part).as_deref().unwrap_or(part))
 }
 
 /// Hides `:password@` and `?name=value` in each word, whatever scheme or escapes precede them.

@@ -549,3 +549,20 @@ fn no_scheme_or_escape_lets_a_password_through() {
     let harmless = "12:30:01 bob@example.com: is http://db:8080/@vite up? no, x=1 http://[::1]:80?<hidden>";
     assert_eq!(check_output_for_records(harmless), harmless);
 }
+
+#[test]
+fn secret_settings_and_passwords_with_spaces_are_hidden() {
+    for (output, expected) in [
+        ("host=db password=a,b user=me", "host=db password=<hidden> user=me"),
+        ("Server=db;PWD={a;b};Pass = 'a b' x", "Server=db;PWD={<hidden>};Pass = '<hidden>' x"),
+        (r#"{"api_key": "a\"b", "up": 1}"#, r#"{"api_key": "<hidden>", "up": 1}"#),
+        (r#"--db-token="cut"#, r#"--db-token="<hidden>"#),
+        ("bad URL pg://me:a b@db/x, é=1 pwd=", "bad URL pg://me:<hidden>@db/x, é=1 pwd="),
+    ] {
+        let shown = check_output_for_records(output);
+        assert_eq!([&shown, &check_output_for_records(&shown)], [expected; 2]);
+    }
+
+    let harmless = "token: not found; passed=3; http://db:80 mailed a@b; Get http://db: ask a@b";
+    assert_eq!(check_output_for_records(harmless), harmless);
+}
