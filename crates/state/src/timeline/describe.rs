@@ -8,12 +8,11 @@ use crate::health::NODE_MAINTENANCE;
 /// It leaves out the check's output, which is shown beside it.
 pub(super) fn describe(entry: &Entry) -> String {
     match entry.event {
-        Event::Registered if entry.address.is_empty() => format!("registered{}", author(entry)),
-        Event::Registered => format!("registered at {}{}", entry.address, author(entry)),
+        Event::Registered => format!("registered{}{}", place(" at", entry), author(entry)),
         Event::Address => format!("moved from {} to {}{}", entry.previous_address, entry.address, author(entry)),
         Event::Status => entry.check.as_ref().map(|check| status(entry.cause, check)).unwrap_or_default(),
         Event::Flapping if entry.has_folded_moves() => {
-            format!("moved {} times, last to {}{}{}", entry.count, entry.address, author(entry), earlier_tokens(entry))
+            format!("moved {} times, last to {}{}{}", entry.count, entry.address, author(entry), other_tokens(entry))
         }
         Event::Flapping => {
             let what = match entry.cause {
@@ -22,10 +21,11 @@ pub(super) fn describe(entry: &Entry) -> String {
                 Cause::Check => entry.check.as_ref().map(name).unwrap_or_default(),
                 _ => {
                     return format!(
-                        "removed and registered again {} times; last removal: {}{}",
+                        "removed and registered again {} times{}; last removal: {}{}",
                         entry.count / 2,
+                        place(", last at", entry),
                         removal(entry),
-                        earlier_tokens(entry)
+                        other_tokens(entry)
                     );
                 }
             };
@@ -67,6 +67,10 @@ fn removal(entry: &Entry) -> String {
     }
 }
 
+fn place(words: &str, entry: &Entry) -> String {
+    if entry.address.is_empty() { String::new() } else { format!("{words} {}", entry.address) }
+}
+
 fn name(check: &Check) -> String {
     format!("check {}", go::quote(if check.name.is_empty() { &check.check_id } else { &check.name }))
 }
@@ -80,9 +84,9 @@ fn author(entry: &Entry) -> String {
     }
 }
 
-fn earlier_tokens(entry: &Entry) -> String {
+fn other_tokens(entry: &Entry) -> String {
     let shown = |token: &String| if token == MORE_TOKENS { "and more".to_owned() } else { go::quote(token) };
-    let tokens: Vec<_> = entry.earlier_tokens.iter().map(shown).collect();
+    let tokens: Vec<_> = entry.other_tokens.iter().map(shown).collect();
 
-    if tokens.is_empty() { String::new() } else { format!("; earlier tokens: {}", tokens.join(", ")) }
+    if tokens.is_empty() { String::new() } else { format!("; other tokens: {}", tokens.join(", ")) }
 }

@@ -16,7 +16,7 @@ pub(super) const FLAP_CHANGES: usize = 5;
 const FLAP_GAP: GoDuration = GoDuration::from_secs(600);
 /// A longer failure or absence is an outage, and an instance that runs for longer is in no crash loop.
 const BRIEF: GoDuration = GoDuration::from_secs(60);
-const EARLIER_TOKENS_MAX: usize = 8;
+const OTHER_TOKENS_MAX: usize = 8;
 pub(super) const MORE_TOKENS: &str = "…";
 
 /// What an entry is about.
@@ -129,7 +129,7 @@ fn fold(entries: &mut Vec<Arc<Entry>>, positions: &[usize], keeps_tokens: bool) 
         _ => Some(&part.check.as_ref()?.output),
     });
     let basis = if keeps_tokens {
-        with_earlier_tokens(parts().filter(|part| part.event != Event::Registered))
+        with_other_tokens(parts())
     } else {
         let failures = parts().filter(|part| is_failure(part));
         failures.max_by_key(|part| part.check.as_ref().and_then(|check| check.status)).cloned()
@@ -155,20 +155,20 @@ fn fold(entries: &mut Vec<Arc<Entry>>, positions: &[usize], keeps_tokens: bool) 
     }
 }
 
-/// The last of these removals or moves, with the tokens of the others.
-fn with_earlier_tokens<'a>(mut changes: impl DoubleEndedIterator<Item = &'a Entry>) -> Option<Entry> {
-    let last = changes.next_back()?;
-    let mut earlier_tokens = Vec::new();
+/// The last removal or move among these changes, with the tokens of all others.
+fn with_other_tokens<'a>(changes: impl Iterator<Item = &'a Entry> + Clone) -> Option<Entry> {
+    let last = changes.clone().filter(|change| change.event != Event::Registered).last()?;
+    let mut other_tokens = Vec::new();
 
-    for token in changes.flat_map(|change| change.earlier_tokens.iter().chain([change.token()])) {
-        if !token.is_empty() && token != last.token() && !earlier_tokens.contains(token) {
-            earlier_tokens.push(token.clone());
+    for token in changes.flat_map(|change| change.other_tokens.iter().chain([change.token()])) {
+        if !token.is_empty() && token != last.token() && !other_tokens.contains(token) {
+            other_tokens.push(token.clone());
         }
     }
-    if earlier_tokens.len() > EARLIER_TOKENS_MAX || earlier_tokens.iter().any(|token| token == MORE_TOKENS) {
-        earlier_tokens.retain(|token| token != MORE_TOKENS);
-        earlier_tokens.truncate(EARLIER_TOKENS_MAX);
-        earlier_tokens.push(MORE_TOKENS.to_owned());
+    if other_tokens.len() > OTHER_TOKENS_MAX || other_tokens.iter().any(|token| token == MORE_TOKENS) {
+        other_tokens.retain(|token| token != MORE_TOKENS);
+        other_tokens.truncate(OTHER_TOKENS_MAX);
+        other_tokens.push(MORE_TOKENS.to_owned());
     }
-    Some(Entry { earlier_tokens, ..last.clone() })
+    Some(Entry { other_tokens, ..last.clone() })
 }

@@ -163,9 +163,9 @@ pub struct Entry {
     /// The token's name, user or description at that time.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub token_name: String,
-    /// For folded removals and moves, the names or accessors of the earlier tokens. A last `…` stands for further ones.
+    /// For a folded crash loop or moves, the names or accessors of the other tokens. A last `…` stands for further ones.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub earlier_tokens: Vec<String>,
+    pub other_tokens: Vec<String>,
     /// The cause as a sentence. Only responses have it.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub description: String,

@@ -273,7 +273,7 @@ impl Track {
             + entry.first_output.len()
             + check
             + author
-            + entry.earlier_tokens.iter().map(String::len).sum::<usize>()
+            + entry.other_tokens.iter().map(String::len).sum::<usize>()
     }
 
     /// Returns the time of the entry that had to be dropped.

@@ -192,7 +192,10 @@ fn a_crash_loop_is_folded_up_to_its_last_removal() {
     }
 
     let told = world.told("web");
-    assert_eq!(told[2], format!("removed and registered again 99 times; last removal: {}", told[4]));
+    assert_eq!(
+        told[2],
+        format!("removed and registered again 99 times, last at 10.0.0.1:80; last removal: {}", told[4])
+    );
     assert_eq!(service_counts(&world.state, GoTime::ZERO).len(), 1, "its alert needs the series");
     assert!(told.len() == 5 && !world.timeline("web").partial, "{told:?}");
 
@@ -216,11 +219,11 @@ fn a_folded_crash_loop_and_a_move_name_their_tokens_from_level_14_on() {
     };
 
     let [old, new] = [Level::TIMELINE, Level::TIMELINE_TOKENS].map(|level| told(level, "app app app ops app app"));
-    assert_eq!(new[1], format!(r#"{}; earlier tokens: "ops""#, old[1]));
+    assert_eq!(new[1], format!(r#"{}; other tokens: "accessor", "ops""#, old[1]));
     assert_eq!(new[2], format!("{} with token accessor", old[2]));
 
     let many = &told(Level::TIMELINE_TOKENS, "a b c d e f g h i j k a")[1];
-    assert!(many.ends_with(r#"tokens: "b", "c", "d", "e", "f", "g", "h", "k", and more"#), "{many}");
+    assert!(many.ends_with(r#"tokens: "accessor", "b", "c", "d", "e", "f", "g", "k", and more"#), "{many}");
 }
 
 #[test]
@@ -233,7 +236,7 @@ fn folded_moves_keep_their_tokens() {
         world.run(Command::Register(RegisterRequest { author, ..request }));
     }
 
-    assert_eq!(world.told("web")[2], r#"moved 5 times, last to 10.0.0.1:86 with token app; earlier tokens: "ops""#);
+    assert_eq!(world.told("web")[2], r#"moved 5 times, last to 10.0.0.1:86 with token app; other tokens: "ops""#);
 }
 
 #[test]
@@ -493,7 +496,7 @@ fn a_token_learns_nothing_about_other_nodes_and_services() {
     let found = ask("web", &Narrow).unwrap();
     assert!(found.filtered && found.answer.partial);
     assert_eq!(found.answer.points.last().unwrap().passing, 0);
-    for name in ["hidden", "other"] {
+    for name in ["hidden", r#"agent: "other""#] {
         assert!(!format!("{found:?}").contains(name));
         assert!(format!("{:?}", ask("web", &AllowAll)).contains(name));
     }
@@ -557,7 +560,7 @@ fn secret_settings_and_passwords_with_spaces_are_hidden() {
         ("Server=db;PWD={a;b};Pass = 'a b' x", "Server=db;PWD={<hidden>};Pass = '<hidden>' x"),
         (r#"{"api_key": "a\"b", "up": 1}"#, r#"{"api_key": "<hidden>", "up": 1}"#),
         (r#"--db-token="cut"#, r#"--db-token="<hidden>"#),
-        ("bad URL pg://me:a b@db/x, é=1 pwd=", "bad URL pg://me:<hidden>@db/x, é=1 pwd="),
+        ("bad URL pg://me:a b@db/x, é=1 pwd=", "bad URL pg://<hidden>@db/x, é=1 pwd="),
     ] {
         let shown = check_output_for_records(output);
         assert_eq!([&shown, &check_output_for_records(&shown)], [expected; 2]);
