@@ -150,17 +150,19 @@ impl Call {
         service: &Arc<NodeService>,
         checks: Vec<HealthCheck>,
         if_index: Option<Index>,
+        cause: Option<Cause>,
         token: Token,
     ) -> Self {
+        let author = cause.map(|_| Box::new(Author { cause, ..Author::default() }));
         let command = match if_index {
-            None => Command::Register(RegisterRequest { service: Some(Arc::clone(service)), checks, ..on_node(node) }),
+            None => Command::Register(RegisterRequest { service: Some(Arc::clone(service)), checks, author, ..on_node(node) }),
             Some(modify_index) => {
                 let service = NodeService { modify_index, ..NodeService::clone(service) };
                 let service = ServiceOp { verb: Verb::Cas, node: node.node.clone(), service };
                 let checks = checks.into_iter().map(|check| CheckOp { verb: Verb::Set, check });
                 let checks = checks.map(|check| Op { check: Some(check), ..Op::default() });
                 let ops = [Op { service: Some(service), ..Op::default() }].into_iter().chain(checks).collect();
-                Command::Txn(TxnRequest { datacenter: node.datacenter.clone(), ops, ..TxnRequest::default() })
+                Command::Txn(TxnRequest { datacenter: node.datacenter.clone(), ops, author, ..TxnRequest::default() })
             }
         };
         Call::new(Action::Service(service.id.clone()), command, token, None)

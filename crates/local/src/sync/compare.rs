@@ -118,6 +118,7 @@ impl Marks {
         let ids: BTreeSet<_> = local.services().map(|own| Folded::from(&*own.service.id)).collect();
         for (id, own) in ids.iter().filter_map(|id| Some((id, local.catalog_service(id)?))) {
             let (item, theirs) = (Item::Service(id.clone()), listed.remove(id));
+            let is_lost = theirs.is_none() && !self.all.contains_key(&item);
             self.judge(
                 item.clone(),
                 &own.service.id,
@@ -125,6 +126,7 @@ impl Marks {
                 is_latest,
             );
             let Some(mark) = self.all.get_mut(&item) else { continue };
+            mark.is_lost |= is_lost;
             mark.index = Some(theirs.map(|theirs| theirs.modify_index).unwrap_or_default());
             if let Some(theirs) = theirs.filter(|_| **id != *SERVERS) {
                 let is_other = theirs.service != own.service.service;

@@ -55,6 +55,8 @@ pub(super) struct Mark {
     pub has_new_tags: bool,
     /// Of a service: the `ModifyIndex` that a comparison has found, zero if the service was not there.
     pub index: Option<Index>,
+    /// Of a service: the catalog has had it, and has lost it.
+    pub is_lost: bool,
     conflicts: u8,
     /// Of a service: its checks that were removed. They go with it.
     pub lost_checks: BTreeSet<Folded>,
@@ -218,6 +220,7 @@ impl Marks {
         let mark = self.mark_registered(item.clone(), id, is_unchanged);
         mark.has_new_tags |= was_removed || old.is_some_and(|old| old.has_other_tags_than(&new.written));
         mark.replaces_other |= was_removed || old.is_some_and(|old| old.written.service != new.written.service);
+        mark.is_lost = false;
         mark.is_requested |= before.startup.is_none() && after.startup.is_none();
         if mark.stage != Stage::Sent {
             self.rest(&item, after);

@@ -9,6 +9,7 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use state::Folded;
 use state::health::HealthCheck;
+use state::timeline::Cause;
 
 use super::call::{Call, Item, Token};
 use super::marks::{Mark, Marks, Sent, Stage};
@@ -133,7 +134,8 @@ impl Marks {
                 let checks = local.catalog_checks_of(id).map(|(id, own)| (id.clone(), HealthCheck::clone(&own.check)));
                 let (riders, checks) = checks.unzip();
                 let if_index = self.is_overridden(own).then(|| mark.index.unwrap_or_default());
-                (Call::service(node, &own.service, checks, if_index, token_of(own)), riders, Some(id.clone()))
+                let cause = mark.is_lost.then_some(Cause::AntiEntropy);
+                (Call::service(node, &own.service, checks, if_index, cause, token_of(own)), riders, Some(id.clone()))
             }
             Item::Check(id) => {
                 let Some(own) = local.catalog_check(id) else { return (removal(), Vec::new(), None) };

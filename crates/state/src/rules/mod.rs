@@ -73,6 +73,8 @@ pub(crate) enum Rule {
     TimelinesNameAllTokens,
     /// Otherwise, only the credentials of plain URLs are hidden before an entry is stored.
     TimelinesStoreNoPasswords,
+    /// A registration keeps the cause `anti-entropy`.
+    TimelinesNameRepairs,
 }
 
 impl Rule {
@@ -105,7 +107,9 @@ impl Rule {
             Rule::GroupsReuseNames | Rule::ExpelledNodeIdsMayReturn | Rule::RestoreDropsFormerMembers => {
                 (Level::TIMELINE, None)
             }
-            Rule::TimelinesNameAllTokens | Rule::TimelinesStoreNoPasswords => (Level::TIMELINE_TOKENS, None),
+            Rule::TimelinesNameAllTokens | Rule::TimelinesStoreNoPasswords | Rule::TimelinesNameRepairs => {
+                (Level::TIMELINE_TOKENS, None)
+            }
         }
     }
 }

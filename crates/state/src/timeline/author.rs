@@ -12,13 +12,13 @@ use crate::{Command, Level, State, txn};
 /// Node names and accessors are shorter than this.
 const NAME_BYTES_MAX: usize = 256;
 
-/// An agent may send one with a removal, or after an outage. Older servers and Consul ignore it. The leader sets the time.
+/// An agent may send one with a removal, a repair, or after an outage. Older servers and Consul ignore it. The leader sets the time.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Author {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub time: Option<GoTime>,
-    /// Why instances are removed. `None` stands for a deregistration.
+    /// Why instances are removed or registered. `None` stands for a request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cause: Option<Cause>,
     #[serde(skip_serializing_if = "String::is_empty")]

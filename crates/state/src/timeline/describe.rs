@@ -8,6 +8,9 @@ use crate::health::NODE_MAINTENANCE;
 /// It leaves out the check's output, which is shown beside it.
 pub(super) fn describe(entry: &Entry) -> String {
     match entry.event {
+        Event::Registered if entry.cause == Cause::AntiEntropy => {
+            format!("its agent still has it, so anti-entropy registered it again{}", place(" at", entry))
+        }
         Event::Registered => format!("registered{}{}", place(" at", entry), author(entry)),
         Event::Address => format!("moved from {} to {}{}", entry.previous_address, entry.address, author(entry)),
         Event::Status => entry.check.as_ref().map(|check| status(entry.cause, check)).unwrap_or_default(),

@@ -91,7 +91,7 @@ pub enum Cause {
     Timeout,
     /// The agent's configuration files no longer define the instance.
     Reload,
-    /// The catalog had an instance that its agent does not know.
+    /// The catalog had an instance that its agent does not know, or has lost one that it has.
     AntiEntropy,
     /// The leader has removed a node that gossip no longer lists.
     NodeLeft,

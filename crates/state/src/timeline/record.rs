@@ -148,11 +148,10 @@ impl<'a> View<'a> {
 type Named = (Arc<NodeService>, Entry);
 
 fn registration(state: &State, new: &View<'_>, author: &Author) -> Named {
-    let entry = Entry {
-        status: Some(new.status()),
-        check: new.worst_failure(),
-        ..new.entry(Event::Registered, Cause::Registration)
-    };
+    let is_repair = author.cause == Some(Cause::AntiEntropy) && state.follows(Rule::TimelinesNameRepairs);
+    let cause = if is_repair { Cause::AntiEntropy } else { Cause::Registration };
+
+    let entry = Entry { status: Some(new.status()), check: new.worst_failure(), ..new.entry(Event::Registered, cause) };
     (Arc::clone(&new.instance.service), with_token(entry, state, author))
 }
 

@@ -70,6 +70,14 @@ fn a_removal_names_its_agent_and_the_token_of_the_request() {
     put(server, "/v1/catalog/register", &stray, ROOT);
     client.put("/v1/agent/reload", "").header("X-Consul-Token", ROOT).status(200);
     wait_until("anti-entropy is named", || told(server, "stray", ROOT).concat().contains("anti-entropy"));
+
+    put(client, "/v1/agent/service/register", &json!({"Name": "kept"}), ROOT);
+    put(server, "/v1/catalog/deregister", &json!({"Node": node, "ServiceID": "kept"}), ROOT);
+    client.put("/v1/agent/reload", "").header("X-Consul-Token", ROOT).status(200);
+    wait_until("the service is back", || told(server, "kept", ROOT).len() == 3);
+
+    let told = told(server, "kept", ROOT);
+    assert!(told[0].starts_with("registered") && told[2].contains("anti-entropy registered it again"), "{told:?}");
 }
 
 #[test]
