@@ -8,7 +8,7 @@ use std::time::Duration;
 use acl::{AllowAll, Authorizer, Need};
 use cluster::features::deregistration::{Announcement, Orders, TakeOrder};
 use gossip::serf::member::MemberStatus;
-use local::change::Change;
+use local::change::{Change, RemovalOrder};
 use server::{ReadMode, ReadOptions};
 use state::Level;
 use state::catalog::CatalogServiceOwners;
@@ -96,9 +96,9 @@ impl Agent {
         let id = &order.service_id;
         match self.local().service(id) {
             Some(own) if order.covers(&own.service) => {
-                let expected = Some(Arc::clone(&own.written));
+                let removal = RemovalOrder { service: Arc::clone(&own.written), agent: order.agent.clone() };
                 let caller: Arc<dyn Authorizer> = Arc::new(Ordered { accessor: order.accessor.clone() });
-                self.change(Change::DeregisterService { id: id.clone(), expected }, &caller).await?;
+                self.change(Change::DeregisterService { id: id.clone(), order: Some(removal) }, &caller).await?;
                 tracing::info!(target: "agent", service = %id, "deregistered a service for another agent");
             }
             Some(_) => return Err(cluster::Error::other(format!("the service {id:?} has been replaced"))),

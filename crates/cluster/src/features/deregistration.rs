@@ -16,7 +16,7 @@ use acl::Authorizer;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use state::catalog::{CatalogServiceOwners, DeregisterRequest, NodeService, Permit, SERF_HEALTH};
-use state::timeline::accessor_of;
+use state::timeline::{Author, Cause, accessor_of};
 use state::{Command, Level, Query, ReadSet, State, Topic};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
@@ -26,6 +26,7 @@ use crate::rpc::audit::{self, Object, either};
 use crate::{Error, LocalServer, MethodSpec};
 
 const ORDERS_MAX: usize = 256;
+const AGENT_BYTES_MAX: usize = 256;
 /// Gossip may lose an event, so the leader announces an order this many times.
 const ANNOUNCEMENTS: u32 = 3;
 const ANNOUNCEMENT_WAIT: Duration = Duration::from_secs(4);
@@ -39,8 +40,9 @@ pub struct Order {
     pub service_id: String,
     service_name: String,
     destination: String,
-    /// The caller's token, for the timeline.
+    /// The caller's token and agent, for the timeline.
     pub accessor: String,
+    pub agent: String,
 }
 
 impl Order {
@@ -119,6 +121,8 @@ pub struct DeregisterAnywhere {
     pub service_id: String,
     /// May be empty if only one node has the ID.
     pub node: String,
+    /// The agent that has taken the request, for the timeline.
+    pub agent: String,
 }
 
 impl DeregisterAnywhere {
@@ -167,13 +171,15 @@ impl Endpoint for DeregisterAnywhere {
         drop(state);
         server.require_level(Level::HISTORY).await?;
         if !has_agent {
-            let request = DeregisterRequest { node, service_id, ..DeregisterRequest::default() };
+            let author = Some(Author::of_removal(Cause::Deregistration, &self.agent));
+            let request = DeregisterRequest { node, service_id, author, ..DeregisterRequest::default() };
             return server.write(Command::Deregister(request), &**may).await.map(|_| true);
         }
 
         let (service_name, destination) = (service.service.clone(), service.proxy.destination_service_name.clone());
         let accessor = accessor_of(&**may).unwrap_or_default().to_owned();
-        let open = orders.open(Order { node: node.clone(), service_id, service_name, destination, accessor })?;
+        let agent = self.agent[..self.agent.floor_char_boundary(AGENT_BYTES_MAX)].to_owned();
+        let open = orders.open(Order { node: node.clone(), service_id, service_name, destination, accessor, agent })?;
         let is_gone = |state: &State, seen: &mut ReadSet| {
             seen.note(Topic::Node(node.as_str().into()));
             state

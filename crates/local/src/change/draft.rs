@@ -52,6 +52,8 @@ pub(crate) struct Draft {
     /// Why this change removes services, and the token of its request.
     pub(super) removal_cause: Cause,
     pub(super) accessor: String,
+    /// Empty if this agent has taken the request.
+    pub(super) asking_agent: String,
 }
 
 /// A check to be registered.
@@ -87,6 +89,7 @@ impl Draft {
             alias_targets: BTreeSet::new(),
             removal_cause: Cause::Deregistration,
             accessor: String::new(),
+            asking_agent: String::new(),
         }
     }
 
@@ -156,6 +159,7 @@ impl Draft {
             self.note_removal(StoredRemoval {
                 cause: Some(self.removal_cause),
                 accessor: self.accessor.clone(),
+                agent: self.asking_agent.clone(),
                 ..StoredRemoval::new(id, "", &own.token, own.source)
             });
         }

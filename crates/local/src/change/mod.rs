@@ -38,10 +38,10 @@ pub enum Change {
         token: String,
         replace_checks: bool,
     },
-    /// Removes a service with its checks and its sidecar. With `expected`, it fails if the service is another one.
+    /// Removes a service with its checks and its sidecar.
     DeregisterService {
         id: String,
-        expected: Option<Arc<NodeService>>,
+        order: Option<RemovalOrder>,
     },
     RegisterCheck {
         definition: Box<CheckDefinition>,
@@ -92,6 +92,14 @@ pub(crate) enum Durability {
     Later,
 }
 
+/// A removal that was requested at another agent.
+#[derive(Debug, Clone)]
+pub struct RemovalOrder {
+    /// The removal fails if another service has the ID by now.
+    pub service: Arc<NodeService>,
+    pub agent: String,
+}
+
 impl Change {
     pub(crate) fn durability(&self) -> Durability {
         match self {
@@ -116,12 +124,13 @@ impl Change {
                 definition.refuse_bad_addresses()?;
                 draft.register_service(definition, token, Source::Api, *replace_checks)?;
             }
-            Change::DeregisterService { id, expected } => {
+            Change::DeregisterService { id, order } => {
                 let own = local.service(id).ok_or_else(|| unknown_service(id))?;
-                if expected.as_ref().is_some_and(|expected| *expected != own.written) {
+                if order.as_ref().is_some_and(|order| order.service != own.written) {
                     return Err(Error::failed(format!("the service {id:?} has been replaced")));
                 }
                 accessor_of(may).unwrap_or_default().clone_into(&mut draft.accessor);
+                draft.asking_agent = order.as_ref().map(|order| order.agent.clone()).unwrap_or_default();
                 draft.deregister_service(id);
             }
             Change::RegisterCheck { definition, token } => draft.register_check(definition, token, Source::Api)?,

@@ -54,7 +54,7 @@ fn with_ttl(id: &str) -> Change {
 }
 
 fn deregister(id: &str) -> Change {
-    Change::DeregisterService { id: id.into(), expected: None }
+    Change::DeregisterService { id: id.into(), order: None }
 }
 
 fn beat(id: &str, status: Status, output: &str) -> Change {

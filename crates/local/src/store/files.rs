@@ -117,6 +117,9 @@ pub struct StoredRemoval {
     pub cause: Option<Cause>,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub accessor: String,
+    /// Empty unless another agent has taken the request.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub agent: String,
 }
 
 impl StoredRemoval {

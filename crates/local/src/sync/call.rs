@@ -155,7 +155,12 @@ impl Call {
     ) -> Self {
         let author = cause.map(|_| Box::new(Author { cause, ..Author::default() }));
         let command = match if_index {
-            None => Command::Register(RegisterRequest { service: Some(Arc::clone(service)), checks, author, ..on_node(node) }),
+            None => Command::Register(RegisterRequest {
+                service: Some(Arc::clone(service)),
+                checks,
+                author,
+                ..on_node(node)
+            }),
             Some(modify_index) => {
                 let service = NodeService { modify_index, ..NodeService::clone(service) };
                 let service = ServiceOp { verb: Verb::Cas, node: node.node.clone(), service };
@@ -177,7 +182,8 @@ impl Call {
     /// The agent's token comes first, because that of the registration has often been deleted already.
     pub(super) fn removal(node: &Node, item: &Item, id: &str, stored: Option<&StoredRemoval>) -> Self {
         let token_of_record = stored.map(|removal| Token::of(&removal.token, removal.source()));
-        let mut author = Author::of_removal(Cause::AntiEntropy, &node.node);
+        let agent = stored.map(|removal| &removal.agent).filter(|agent| !agent.is_empty());
+        let mut author = Author::of_removal(Cause::AntiEntropy, agent.unwrap_or(&node.node));
         if let Some(stored) = stored {
             author.cause = stored.cause;
             author.accessor.clone_from(&stored.accessor);

@@ -64,7 +64,7 @@ impl Clients {
             0..6 => return self.registration(service, rng),
             6..9 => {
                 self.holder = self.holder.filter(|holder| *holder != service);
-                return (Change::DeregisterService { id, expected: None }, Intent::Version(None));
+                return (Change::DeregisterService { id, order: None }, Intent::Version(None));
             }
             9..16 => {
                 let status = *[Status::Passing, Status::Passing, Status::Warning, Status::Critical]

@@ -158,13 +158,14 @@ async fn deregister(api: &Api, req: &mut Request, caller: &Caller) -> Result<Rep
         let elsewhere = elsewhere.map(|datacenter| api.resolve_for(datacenter, &caller.token));
         if elsewhere.is_some() || !(is_here && may_be_this_node) {
             let caller = elsewhere.as_ref().unwrap_or(caller);
-            caller.cluster(api).run(&DeregisterAnywhere { service_id: id, node }, &caller.may).await?;
+            let request = DeregisterAnywhere { service_id: id, node, agent: api.agent.settings().node_name.clone() };
+            caller.cluster(api).run(&request, &caller.may).await?;
             return Ok(Reply::empty());
         }
     } else if !may_be_this_node {
         return Err(Failure::bad_request("?node needs ?anywhere. Nothing was changed"));
     }
-    match api.agent.change(Change::DeregisterService { id: id.clone(), expected: None }, &caller.may).await {
+    match api.agent.change(Change::DeregisterService { id: id.clone(), order: None }, &caller.may).await {
         Err(cluster::Error::Refused(state::Error::NotFound(text))) => {
             Err(not_here(&text, &api.agent.other_owners(&id, &caller.may).await))
         }

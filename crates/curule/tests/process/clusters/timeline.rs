@@ -49,8 +49,11 @@ fn a_removal_names_its_agent_and_the_token_of_the_request() {
     let cluster = Fixture::servers(1).clients(1).acls().start();
     let server = &cluster.servers[0].1;
     let client = &cluster.clients[0].1;
-    let node = client.get("/v1/agent/self").header("X-Consul-Token", ROOT).json()["Config"]["NodeName"].take();
-    let node = node.as_str().unwrap();
+    let name_of = |agent: &Agent| {
+        let own = agent.get("/v1/agent/self").header("X-Consul-Token", ROOT).json();
+        own["Config"]["NodeName"].as_str().unwrap().to_owned()
+    };
+    let node = name_of(client);
 
     let rules = r#"service "web" { policy = "write" } node_prefix "" { policy = "read" }"#;
     put(server, "/v1/acl/policy", &json!({"Name": "web", "Rules": rules}), ROOT);
@@ -61,7 +64,11 @@ fn a_removal_names_its_agent_and_the_token_of_the_request() {
         put(client, "/v1/agent/service/register", &json!({"Name": "web"}), ROOT);
         agent.put(format!("/v1/agent/service/deregister/{path}"), "").header("X-Consul-Token", secret).status(200);
         let last = told(client, "web", secret).pop();
-        assert_eq!(last, Some(format!("deregistered through agent {node} with token \"deploy\"")), "{path}");
+        assert_eq!(
+            last,
+            Some(format!("deregistered through agent {} with token \"deploy\"", name_of(agent))),
+            "{path}"
+        );
     }
     assert!(!timeline(client, "web", ROOT).to_string().contains(secret));
     client.get("/v1/service-history/consul").header("X-Consul-Token", secret).status(403);
