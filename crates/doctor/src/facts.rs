@@ -217,6 +217,8 @@ pub struct Trouble {
 pub struct LeaderFacts {
     pub level: u64,
     pub followers: Vec<Follower>,
+    /// Why it does not add these servers, by their names.
+    pub refused_servers: std::collections::BTreeMap<String, String>,
     /// Those in the replicated state.
     pub certificates: Vec<Certificate>,
     pub backups: Vec<Backup>,

@@ -231,8 +231,8 @@ pub(crate) const SERVER_NOT_MEMBER: Kind = Kind {
     code: "server_not_member",
     severity: Warning,
     summary: "A server is not in the Raft configuration",
-    remedy: "The leader's log says why. If the server belongs to another cluster, it may be the one with the good \
-             data: look for histories_differ, and delete no data directory.",
+    remedy: "If the cause names no reason, see the leader's log. A server of another cluster may be the one with the \
+             good data: look for histories_differ, and delete no data directory.",
     manual: "docs/cluster/clusters.md#add-replace-and-remove-servers",
     is_logged_elsewhere: false,
 };

@@ -175,6 +175,7 @@ impl From<State> for Report {
             failure_tolerance: state.failure_tolerance,
             servers: servers.collect(),
             level: state.feature_level,
+            ..Report::default()
         }
     }
 }
@@ -273,6 +274,7 @@ mod tests {
             failure_tolerance: 1,
             level: Some(state::Level::FIRST),
             servers: vec![server("a", true, Some(0)), server("b", false, None)],
+            ..Report::default()
         };
         let bytes = wire::msgpack::to_vec(&State::from(told.clone())).unwrap();
         let again: State = wire::msgpack::from_slice(&bytes).unwrap();

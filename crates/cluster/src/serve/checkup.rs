@@ -4,6 +4,7 @@
 //!
 //! Not here: the rules (`doctor`), and putting the facts together (`agent::features::checkup`).
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use ca::Certificate;
 use doctor::Unchecked;
 use doctor::facts::{self, Datacenter, Follower, Gateways, LeaderFacts};
 use futures_util::future::{BoxFuture, join_all};
+use replica::leader::Report;
 use serde::de::DeserializeOwned;
 use server::wall_clock;
 use state::acl::Resolved;
@@ -114,17 +116,19 @@ impl Features {
         Box::pin(async move {
             let datacenters =
                 self.server.datacenters().names().into_iter().map(|name| self.datacenter_facts(name, calls_out));
-            let (followers, datacenters) = tokio::join!(self.follower_facts(), join_all(datacenters));
-            let unchecked = followers.as_ref().err().map(|reason| Unchecked {
+            let (servers, datacenters) = tokio::join!(self.server_facts(), join_all(datacenters));
+            let unchecked = servers.as_ref().err().map(|reason| Unchecked {
                 subject: "the logs and states of the followers".to_owned(),
                 reason: reason.clone(),
                 ..Unchecked::default()
             });
             let (state, mut replications) = (self.server.state(), self.replicator.status.facts());
             replications.extend(self.mirrors.mirror_facts());
+            let (followers, refused_servers) = servers.unwrap_or_default();
             let facts = LeaderFacts {
                 level: state.level().0,
-                followers: followers.unwrap_or_default(),
+                followers,
+                refused_servers,
                 certificates: stored_certificates(&state, may),
                 backups: self.backups.backup_facts(),
                 replications,
@@ -139,9 +143,10 @@ impl Features {
         })
     }
 
-    async fn follower_facts(&self) -> Result<Vec<Follower>, String> {
+    /// The followers, and why other servers are not added.
+    async fn server_facts(&self) -> Result<(Vec<Follower>, BTreeMap<String, String>), String> {
         let report = timeout(WAIT, self.server.servers_report()).await.map_err(|_| NO_ANSWER)?;
-        let servers = report.map_err(|error| error.to_string())?.servers;
+        let Report { servers, refused, .. } = report.map_err(|error| error.to_string())?;
         let last_index = servers.iter().map(|server| server.last_index).max().unwrap_or(0);
         let followers = servers.into_iter().map(|server| Follower {
             id: server.id,
@@ -149,7 +154,7 @@ impl Features {
             entries_behind: last_index - server.last_index,
             differences: server.curule.state_digest.map(|compared| compared.differences).unwrap_or_default(),
         });
-        Ok(followers.collect())
+        Ok((followers.collect(), refused))
     }
 
     async fn datacenter_facts(&self, name: String, calls_out: bool) -> Datacenter {

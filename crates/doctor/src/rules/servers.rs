@@ -181,8 +181,14 @@ pub(super) fn check_followers(facts: &Facts, report: &mut Report) {
     for server in facts.servers.iter().filter(|server| server.gossip == Gossip::Alive) {
         let Some(answer) = server.answer().filter(|_| !report.explains_lag_of(&server.name)) else { continue };
         let says = |is_so: fn(&ServerFacts) -> bool| server.facts().is_some_and(is_so);
-        if leader.is_some_and(|leader| !is_among(&leader.peers, server)) {
-            report.add(&SERVER_NOT_MEMBER, &server.name, "it is alive, but the leader has not added it");
+        if let Some(leader) = leader.filter(|leader| !is_among(&leader.peers, server)) {
+            let reason = leader.leader.as_ref().and_then(|facts| facts.refused_servers.get(&server.name));
+            let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
+            report.add(
+                &SERVER_NOT_MEMBER,
+                &server.name,
+                format!("it is alive, but the leader has not added it{reason}"),
+            );
         } else if answer.leader.is_empty() || says(|facts| facts.is_cut_off) {
             report.add(&SERVER_BEHIND, &server.name, "the cluster has a leader, but this server does not hear from it");
         } else if says(|facts| facts.is_catching_up) {

@@ -226,6 +226,18 @@ pub struct Report {
     pub servers: Vec<ServerReport>,
     /// The feature level; `None` if the leader does not report one.
     pub level: Option<Level>,
+    /// Why the leader does not add these live servers, by their names. Only the leader's own report has it.
+    pub refused: BTreeMap<String, String>,
+}
+
+/// The live servers that the leader does not add, each with the reason.
+pub(super) fn refused(servers: &[ServerFacts]) -> BTreeMap<String, String> {
+    let outside = servers.iter().filter(|server| server.peer.is_none() && server.status == Some(Status::Alive));
+    let reasons = outside.filter_map(|server| match &server.admission {
+        Admission::Refused(reason) => Some((server.name.clone(), reason.clone())),
+        _ => None,
+    });
+    reasons.collect()
 }
 
 pub(super) fn report(
@@ -264,6 +276,7 @@ pub(super) fn report(
         failure_tolerance: u64::try_from(failure_tolerance(servers)).unwrap_or(u64::MAX),
         servers: shown,
         level: Some(look.state.level()),
+        refused: refused(servers),
     }
 }
 

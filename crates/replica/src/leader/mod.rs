@@ -557,15 +557,7 @@ impl Tasks {
         let servers = autopilot::servers(look, &config);
         self.stability.note(&servers, look.now, look.wall);
         self.membership.meet(look.members, look.servers);
-        let outside = servers.iter().filter(|server| server.peer.is_none());
-        let refused: BTreeMap<String, String> = outside
-            .filter_map(|server| match &server.admission {
-                Admission::Refused(reason) if server.status == Some(Status::Alive) => {
-                    Some((server.name.clone(), reason.clone()))
-                }
-                _ => None,
-            })
-            .collect();
+        let refused = autopilot::refused(&servers);
         for (name, reason) in &refused {
             if self.refused.get(name) != Some(reason) {
                 notices.push(Notice::error(format!("not adding server {name} to the cluster: {reason}")));

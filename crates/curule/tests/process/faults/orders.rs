@@ -34,6 +34,7 @@ fn a_removed_server_stays_out_under_the_next_leader_until_it_restarts() {
         });
         wait_until("it tells client agents to stay away", || this(&process)["Member"]["Tags"]["curule_side"] == "out");
         wait_until("two servers vote", || voters(asked).len() == 2);
+        wait_until("doctor says why", || asked.get("/v1/operator/doctor").send().text().contains(REFUSAL));
 
         process.crash();
         let _process = home.start_alone();
