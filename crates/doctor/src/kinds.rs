@@ -315,7 +315,7 @@ pub(crate) const AWAITING_REPAIR: Kind = Kind {
     severity: Critical,
     summary: "A server has lost data and waits for a leader",
     remedy: "Start the other servers. If a majority has lost its data, recover with peers.json on the server that \
-             still has it. Under a leader before 0.9, run operator raft transfer-leader.",
+             still has it. If all servers are copies, give them all that file. Under a leader before 0.9, run operator raft transfer-leader.",
     manual: "docs/operate/disks.md#lost-or-damaged-data",
     is_logged_elsewhere: true,
 };
