@@ -24,7 +24,7 @@ use net::http_client::{Proxies, Proxy, Url};
 use net::{dial, tls};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
-use state::member::OWNER_HEADER;
+use state::member::{CLI_USER_AGENT, OWNER_HEADER};
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
 use tokio::sync::Mutex;
 
@@ -661,7 +661,7 @@ impl Client {
             .method(method)
             .uri(uri.parse::<Uri>()?)
             .header(HOST, self.host())
-            .header("user-agent", "curule-cli");
+            .header("user-agent", CLI_USER_AGENT);
         if let Some(authorization) = proxy.and_then(Proxy::authorization) {
             built = built.header(PROXY_AUTHORIZATION, authorization);
         }

@@ -50,6 +50,16 @@ impl<'a> Logged<'a> {
         );
     }
 
+    pub(super) fn needs_owner(self) {
+        tracing::info!(
+            target: "agent.http",
+            method = %self.method,
+            url = self.url(),
+            from = %Origin(self.remote),
+            "Asking a command of this host for the owner's token"
+        );
+    }
+
     /// Path and query without secrets.
     pub(super) fn url(self) -> String {
         let mut url = utf8_percent_encode(self.path_without_secret(), PATH).to_string();

@@ -42,6 +42,7 @@ use cluster::rpc::audit::Protocol;
 use futures_util::future::BoxFuture;
 use http::header::{self, HeaderName, HeaderValue};
 use http::{Method, StatusCode};
+use state::member::CLI_USER_AGENT;
 
 pub use self::encode::{Contents, Wire, finish, indented};
 pub use self::facts::{Facts, Load};
@@ -101,6 +102,7 @@ fn answer<'a>(api: &'a Api, head: &Head<'_>, body: Incoming, remote: Option<Sock
         return Box::pin(std::future::ready(conclude(&head.method, Err(Failure::internal("")), false)));
     };
     let (cost, address) = (cost::Cost::of(&req, body_bytes), remote.map(|remote| remote.ip()));
+    let is_cli = head.values("user-agent").any(|value| value == CLI_USER_AGENT.as_bytes());
     let audited = api.cluster.audit(Protocol::Http).map(|log| audit::Audited::new(log, head, &req, api.settings.acls));
     cost.run(
         address,
@@ -110,8 +112,11 @@ fn answer<'a>(api: &'a Api, head: &Head<'_>, body: Incoming, remote: Option<Sock
                 Some(audited) => Box::pin(audited.dispatch(api, &measured.route, &mut req)).await,
                 None => dispatch(api, &measured.route, &mut req).await,
             };
-            if let Err(failure) = &result {
-                Logged::new(&req).failed(&failure.text);
+            match &result {
+                // The command line first asks without a token, to learn where the owner's is.
+                Err(failure) if is_cli && owner::is_advised(failure) => Logged::new(&req).needs_owner(),
+                Err(failure) => Logged::new(&req).failed(&failure.text),
+                Ok(_) => {}
             }
             let result = result.or_else(|failure| crate::watch::http::keep_event_source_open(&req, failure));
             log::finished(&req, started);

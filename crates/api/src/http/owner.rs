@@ -34,6 +34,11 @@ pub fn advise_reader(api: &Api, req: &Request, reply: Reply) -> Reply {
     }
 }
 
+/// Whether this refusal names the place of the owner's token.
+pub(super) fn is_advised(failure: &Failure) -> bool {
+    failure.headers.iter().any(|(name, _)| name == OWNER_HEADER)
+}
+
 fn owners_directory(api: &Api, req: &Request) -> Option<String> {
     let may_help = req.facts.is_for_owner && token(req).is_empty() && api.is_on_this_host(req);
     let dir = api.agent.owners_directory().filter(|_| may_help)?;

@@ -38,7 +38,7 @@ pub use self::duty::{Duties, Duty};
 pub use self::founding::{Founding, found};
 pub use self::grant::{Grant, KnownServer, Standing};
 pub use self::invitation::{Invitation, Terms};
-pub use self::owner::{OWNER_FILE, OWNER_HEADER, OwnerPass};
+pub use self::owner::{CLI_USER_AGENT, OWNER_FILE, OWNER_HEADER, OwnerPass};
 pub use self::permissions::{PermissionChange, Permissions};
 pub use self::status::{HttpsOffer, InvitationStatus, MemberStatus, Obstacle, Status};
 pub use self::ticket::{Ticket, TicketError};

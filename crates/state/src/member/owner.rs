@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 pub const OWNER_FILE: &str = "owner.json";
 /// A refusal of a request from the agent's own host names the data directory in this header, percent-encoded.
 pub const OWNER_HEADER: &str = "x-curule-data-dir";
+/// A client with this `User-Agent` follows that header, and repeats its request with the owner's token.
+pub const CLI_USER_AGENT: &str = "curule-cli";
 
 /// The content of [`OWNER_FILE`]. Each start of the agent makes a new one.
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -83,6 +83,10 @@ fn a_host_has_rights_on_itself_and_its_programs_see_no_secret() {
     assert_eq!(host.as_owner(&["maint", "-disable"]).0, 0);
     wait_until("it has ended", || founder.status_of_check("c1", "_node_maintenance").is_none());
 
+    let log = host.home.log();
+    let refusals = log.lines().filter(|line| line.contains("Request error") && line.contains("/maintenance"));
+    assert_eq!(refusals.count(), 1, "only the program's request is an error: {log}");
+
     for host in [&host, &founder.host] {
         let report: Value = serde_json::from_str(&host.as_owner(&["doctor", "-format=json"]).1).unwrap();
         assert!(report["Status"].is_string() && !report.to_string().contains("operator:read"), "{report}");
