@@ -71,6 +71,7 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
 }
 
 /// python-consul ignores `CONSUL_CACERT`. Its library takes one file for all hosts, so that has the other authorities too.
+/// They are those of the first readable file among the base bundle and the system's.
 /// Programs of other shells may be reading the files, so they are replaced whole.
 fn storing_commands(root: &Certificate) -> String {
     let name = state::member::key_id(&root.key_digest());
@@ -79,12 +80,12 @@ fn storing_commands(root: &Certificate) -> String {
 export {BASE_BUNDLE}="${{{BASE_BUNDLE}-${{REQUESTS_CA_BUNDLE-}}}}"
 mkdir -p "$HOME/.config/curule"
 printf '%s' '{}' >"$CONSUL_CACERT.$$"
-if [ -n "${BASE_BUNDLE}" ]; then cat "$CONSUL_CACERT.$$" "${BASE_BUNDLE}"; else cat "$CONSUL_CACERT.$$" {}; fi >"$CONSUL_CACERT.bundle.$$" 2>/dev/null || true
+{{ cat "$CONSUL_CACERT.$$"; cat "${BASE_BUNDLE}" || cat {} || true; }} >"$CONSUL_CACERT.bundle.$$" 2>/dev/null
 mv -f "$CONSUL_CACERT.$$" "$CONSUL_CACERT"
 mv -f "$CONSUL_CACERT.bundle.$$" "$CONSUL_CACERT.bundle"
 export REQUESTS_CA_BUNDLE="$CONSUL_CACERT.bundle""#,
         root.pem(),
-        SYSTEM_BUNDLES.join(" ")
+        SYSTEM_BUNDLES.join(" || cat ")
     )
 }
 

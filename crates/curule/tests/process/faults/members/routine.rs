@@ -374,7 +374,7 @@ fn the_ca_bundle_keeps_a_companys_authorities_but_no_earlier_root() {
     let laptop = tempfile::tempdir().unwrap();
     fs::write(laptop.path().join("company.pem"), "the company's\n").unwrap();
 
-    for flag in ["", "-ca-out=ca.pem"] {
+    let bundles = ["", "-ca-out=ca.pem"].map(|flag| {
         let ask = format!("CONSUL_HTTP_SSL=false \"$0\" cluster env -http-addr={} {flag}", founder.host.http);
         let script = format!("eval \"$({ask})\"; eval \"$({ask})\"; cat \"$REQUESTS_CA_BUNDLE\"");
         let mut shell = Command::new("sh");
@@ -382,7 +382,9 @@ fn the_ca_bundle_keeps_a_companys_authorities_but_no_earlier_root() {
 
         let (code, bundle) = exit_of(shell.env("HOME", laptop.path()).env("REQUESTS_CA_BUNDLE", "company.pem"));
         assert_eq!((code, bundle.matches("BEGIN").count(), bundle.matches("company").count()), (0, 1, 1), "{bundle}");
-    }
+        exit_of(shell.env("REQUESTS_CA_BUNDLE", "missing.pem"))
+    });
+    assert!(bundles[0] == bundles[1], "both ways fall back to the system's authorities");
 }
 
 #[test]
