@@ -315,3 +315,13 @@ async fn leader_releases_a_promise_from_an_attempt_that_its_founder_has_abandone
         late.stop().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_cluster_is_founded_with_the_node_id_of_a_wiped_disk() {
+    let servers = [Running::start("a", "127.0.0.1:0", None).await, Running::start("b", "127.0.0.1:0", None).await];
+    let gossiped = vec![("a".to_owned(), servers[0].address.clone()), ("old".to_owned(), servers[1].address.clone())];
+
+    let outcome = servers[0].server.try_bootstrap_cluster(gossiped).await.unwrap();
+    assert!(matches!(&outcome, BootstrapOutcome::NotYet(reason) if reason.contains("but it has b")), "{outcome:?}");
+    found(&servers).await;
+}

@@ -6,7 +6,7 @@ use replica::Peer;
 use replica::founding::{Attempt, BootstrapOutcome, BootstrapRequest, BootstrapStatus, Promise, Step};
 use tokio::sync::oneshot;
 
-use crate::transport::ask;
+use crate::transport::{ask, ask_by_id};
 use crate::{Error, Request, Server};
 
 impl Server {
@@ -23,7 +23,7 @@ impl Server {
         loop {
             let answer = match attempt.step() {
                 Step::Ask { id, wish, .. } if id == config.node_id => self.grant(wish).await,
-                Step::Ask { address, wish, .. } => ask(config, &address, wish).await,
+                Step::Ask { id, address, wish } => ask_by_id(config, &id, &address, wish).await,
                 Step::Found(configuration) => {
                     let (answer, done) = oneshot::channel();
                     self.inbox.send(Request::Found { configuration, answer })?;

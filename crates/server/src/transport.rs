@@ -101,6 +101,31 @@ pub(crate) enum Purpose {
 
 /// Sends a bootstrap request to another server.
 pub(crate) async fn ask(own: &Config, address: &str, wish: BootstrapRequest) -> Result<BootstrapStatus, Error> {
+    Ok(request(own, address, wish).await?.0)
+}
+
+/// The same, but it fails unless that server has this node ID. Gossip may still have the ID of a disk that was wiped.
+pub(crate) async fn ask_by_id(
+    own: &Config,
+    id: &str,
+    address: &str,
+    wish: BootstrapRequest,
+) -> Result<BootstrapStatus, Error> {
+    let (status, found) = request(own, address, wish).await?;
+
+    // Compat: older releases do not introduce themselves.
+    if found.id.is_empty() || found.id.eq_ignore_ascii_case(id) {
+        Ok(status)
+    } else {
+        Err(Error::Connection(format!("gossip has the node ID {id} for it, but it has {}", found.id)))
+    }
+}
+
+async fn request(
+    own: &Config,
+    address: &str,
+    wish: BootstrapRequest,
+) -> Result<(BootstrapStatus, Introduction), Error> {
     let failed = |error: &dyn std::fmt::Display| Error::Connection(error.to_string());
     let (purpose, Promise { cluster, attempt }) = match wish {
         BootstrapRequest::BootstrapStatus => (Purpose::Ask, Promise::default()),
@@ -109,9 +134,9 @@ pub(crate) async fn ask(own: &Config, address: &str, wish: BootstrapRequest) -> 
     };
     let greeting =
         Handshake { version: VERSION, id: own.node_id.clone(), cluster, attempt, purpose, ..Handshake::default() };
-    let asking = exchange(address, &greeting, &own.dialer);
-    let (_, bytes) = within(2 * CONNECT_WAIT, asking).await.map_err(|error| failed(&error))?;
-    wire::msgpack::from_slice(&bytes).map_err(|error| failed(&error))
+    let asking = Introduction::exchange(address, &greeting, &own.dialer);
+    let (bytes, introduction) = within(2 * CONNECT_WAIT, asking).await.map_err(|error| failed(&error))?;
+    Ok((wire::msgpack::from_slice(&bytes).map_err(|error| failed(&error))?, introduction))
 }
 
 /// Sends a handshake on a new connection, and reads the first frame of the answer.

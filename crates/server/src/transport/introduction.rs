@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::{CONNECT_WAIT, GREETING_MAX, Handshake, RaftReceiver, exchange, read_frame, within};
 use crate::{Request, Shared};
 
-/// It follows the bootstrap status in the answer to [`super::Purpose::Ask`]. Older releases send none.
+/// It follows the bootstrap status in the answer to a bootstrap request. Older releases send none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct Introduction {
@@ -42,14 +42,19 @@ impl Introduction {
     }
 
     pub(crate) async fn ask(address: &str, dialer: &Dialer) -> io::Result<Self> {
-        let asking = async {
-            let (mut stream, mut bytes) = exchange(address, &Handshake::question(), dialer).await?;
-            match read_frame(&mut stream, &mut bytes, GREETING_MAX).await {
-                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(Introduction::default()),
-                read => read.and_then(|()| wire::msgpack::from_slice(&bytes).map_err(io::Error::other)),
-            }
+        Ok(within(CONNECT_WAIT, Self::exchange(address, &Handshake::question(), dialer)).await?.1)
+    }
+
+    /// Sends a bootstrap request. Returns the encoded status, and the introduction that follows it.
+    pub(super) async fn exchange(address: &str, greeting: &Handshake, dialer: &Dialer) -> io::Result<(Vec<u8>, Self)> {
+        let (mut stream, status) = exchange(address, greeting, dialer).await?;
+
+        let mut bytes = Vec::new();
+        let introduction = match read_frame(&mut stream, &mut bytes, GREETING_MAX).await {
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Introduction::default(),
+            read => read.and_then(|()| wire::msgpack::from_slice(&bytes).map_err(io::Error::other))?,
         };
-        within(CONNECT_WAIT, asking).await
+        Ok((status, introduction))
     }
 }
 
