@@ -69,12 +69,12 @@ def table(curule: Counts, consul: Counts) -> list[str]:
 
 
 def conclude(name: str, curule: Counts, consul: Counts, home: Path) -> bool:
-    """Prints the result. Keeps the files of a scenario that has failed."""
+    """Prints the result, and a line that `cargo xtask` repeats in its summary. Keeps the files of a scenario that has failed."""
     found = violations(curule, consul)
     lines = [f"{name}: {'FAILED' if found else 'passed'}", *table(curule, consul), *found]
 
     if found:
-        lines.append(f"files: {home}")
+        lines.append(f"files: {home}\nFAIL: {name}: {'; '.join(found)}; {curule.values}")
     else:
         shutil.rmtree(home)
 

@@ -27,7 +27,7 @@ pub(crate) struct Tally {
     ignored: usize,
     /// One line `<test>: <reason>` for each skipped test.
     skipped: Vec<String>,
-    /// The names of the Rust tests that have failed.
+    /// The tests that have failed.
     failures: Vec<String>,
     /// The seconds that each Rust test has taken, and its name.
     times: Vec<(f64, String)>,
@@ -190,8 +190,11 @@ impl Tally {
         }
     }
 
-    /// Python's runner prints `Ran 5 tests in 1s`, and then `OK` or `FAILED` with those that did not pass.
+    /// Python's runner names each failure. It then prints `Ran 5 tests in 1s`, and `OK` or `FAILED` with the counts.
     fn count_python(&mut self, line: &str) {
+        if let Some(test) = ["FAIL: ", "ERROR: "].iter().find_map(|start| line.strip_prefix(start)) {
+            self.failures.push(test.to_owned());
+        }
         if let ["Ran", number, "test" | "tests", "in", _] = line.split(' ').collect::<Vec<_>>()[..] {
             self.passed += number.parse().unwrap_or(0);
         }
@@ -238,10 +241,11 @@ mod tests {
     #[test]
     fn tests_of_python_are_counted() {
         let output = "Ran 41 tests in 9.1s\n\nOK\nRan 1 test in 0.0s\n\nOK (skipped=1)\n\
-                      Ran 9 tests in 1.0s\n\nFAILED (failures=1, errors=2, skipped=1)\n";
+                      FAIL: test_a (m.A)\nERROR: test_b (m.A)\nRan 9 tests in 1.0s\n\nFAILED (failures=1, errors=2, skipped=1)\n";
         let mut tally = Tally::default();
         tally.copy(output.as_bytes(), &mut Vec::new()).unwrap();
-        assert_eq!(tally.counts(), "46 passed, 3 failed, 2 skipped");
+        let lines = ["failed: test_a (m.A)", "failed: test_b (m.A)", "46 passed, 3 failed, 2 skipped"];
+        assert_eq!(tally.summary(), lines);
     }
 
     #[test]
