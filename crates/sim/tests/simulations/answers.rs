@@ -34,7 +34,10 @@ fn promises_are_kept_if_a_lagging_server_filters_another_instance() {
 #[test]
 fn broken_rules_are_noticed() {
     for (planted, word) in Planted::ALL {
-        assert!(planted.find_breach(word).is_some(), "{planted:?} goes unnoticed");
+        let is_noticed = |seed| run(seed, planted).breaches.iter().any(|breach| breach.contains(word));
+        // Few seeds notice this one, so the search begins at one that does.
+        let first = if planted == Planted::DowntimeIgnored { 87 } else { 1 };
+        assert!((first..=300).any(is_noticed), "{planted:?} goes unnoticed");
     }
 }
 
