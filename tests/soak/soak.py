@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Puts a cluster under churn, and then compares the catalog with the agents.
 
-It also fails if an agent panics or ends, or if over 5% of an action's attempts fail. It prints the growth of memory and
-files, but does not judge it: a cache with a limit grows too.
+It also fails if an agent panics or ends, if over 5% of an action's attempts fail, or if an agent's memory, tasks, files
+or threads still rise at the end.
 """
 
 import argparse
@@ -11,17 +11,19 @@ import sys
 import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from random import Random
 
 sys.path.append(str(Path(__file__).resolve().parents[1]))
 
 from churn import Action, Churn
+from curves import Sample, rising, sample
 from deployment import FAILURES, WAIT, Agent, Deployment
 from verdict import differences
 
 FAILED_SHARE_MAX = 0.05
+SAMPLES = 60
 # Sessions expire, and crashed instances and agents are removed.
 SETTLING_SECONDS_MAX = 240
 
@@ -57,11 +59,24 @@ def repeat(action: Action, rate: float, seconds: float, seed: int) -> list[str]:
     return [summary] if not attempts or len(errors) > FAILED_SHARE_MAX * attempts else []
 
 
-def usage(agent: Agent) -> str:
-    assert agent.process
-    folder = Path(f"/proc/{agent.process.pid}")
-    kilobytes = int((folder / "status").read_text().partition("RssAnon:")[2].split()[0])
-    return f"{agent.name} {kilobytes // 1000} MB, {len(list((folder / 'fd').iterdir()))} files"
+def watch(agents: list[Agent], seconds: float) -> list[str]:
+    """Samples these agents for so long, and returns their rising curves."""
+    samples: dict[str, list[Sample]] = {agent.name: [] for agent in agents}
+    begin = time.monotonic()
+
+    for step in range(1, SAMPLES + 1):
+        time.sleep(max(0, begin + seconds * step / SAMPLES - time.monotonic()))
+        for agent in agents:
+            # The judge fails a run with too few samples.
+            with suppress(*FAILURES):
+                samples[agent.name].append(sample(agent))
+
+        if step % (SAMPLES // 10) == 0:
+            for name, own in samples.items():
+                figures = [f"{value:.0f} {curve}" for last in own[-1:] for curve, value in last.items()]
+                print(f"{100 * step // SAMPLES}% {name}: {', '.join(figures)}", flush=True)
+
+    return [f"{name}: {curve}" for name, own in samples.items() for curve in rising(own)]
 
 
 def soak(deployment: Deployment, options: argparse.Namespace) -> list[str]:
@@ -71,11 +86,8 @@ def soak(deployment: Deployment, options: argparse.Namespace) -> list[str]:
 
     with ThreadPoolExecutor(len(rates)) as pool:
         runs = [pool.submit(repeat, action, rates[action] * options.pace, seconds, options.seed) for action in rates]
-        for tenth in range(1, 11):
-            time.sleep(seconds / 10)
-            watched = [deployment.servers[0], deployment.clients[0], deployment.clients[-1]]
-            print(f"{10 * tenth}%: {'; '.join(map(usage, watched))}", flush=True)
-    faults = [fault for run in runs for fault in run.result()]
+        faults = watch([deployment.servers[0], deployment.clients[0], deployment.clients[-1]], seconds)
+    faults += [fault for run in runs for fault in run.result()]
 
     live = list(churn.live)
     if not WAIT.happens(lambda: not any(differences(deployment, live)), SETTLING_SECONDS_MAX, pause=3):

@@ -168,7 +168,7 @@ fn harness() -> Result<Job> {
 
 fn soak_verdict() -> Result<Job> {
     let tests = with_own_agents(Command::new("python3"), "tests/soak")?;
-    Ok(Job::tests("soak: its comparison finds planted faults", tests).costing(Load::Medium, 10))
+    Ok(Job::tests("soak: its judges find planted faults", tests).costing(Load::Medium, 10))
 }
 
 /// This test mounts a small disk, and slows it down with `strace`.
