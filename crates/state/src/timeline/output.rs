@@ -10,8 +10,8 @@ use super::record::shortened;
 const OUTPUT_BYTES_MAX: usize = 512;
 const HIDDEN: &str = "<hidden>";
 /// A setting is secret if its name ends with one of these.
-const SECRET_NAMES: [&str; 9] =
-    ["password", "passwd", "pwd", "pass", "secret", "token", "apikey", "api_key", "access_key"];
+const SECRET_NAMES: [&str; 10] =
+    ["password", "passwd", "pwd", "_pass", "secret", "token", "apikey", "api_key", "access_key", "secret_key"];
 
 /// The start of a check's output, without passwords and queries.
 #[must_use]
@@ -88,7 +88,7 @@ fn without_secret_settings(text: &str) -> String {
         shown.push_str(before);
         rest = after;
 
-        if is_secret_name(name.trim_end()) {
+        if is_secret_name(name.trim_end_matches([' ', '\\'])) {
             let value = value_in(after);
             shown.extend([&after[..value.start], if value.is_empty() { "" } else { HIDDEN }]);
             rest = &after[value.end..];

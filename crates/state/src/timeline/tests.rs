@@ -557,8 +557,9 @@ fn no_scheme_or_escape_lets_a_password_through() {
 fn secret_settings_and_passwords_with_spaces_are_hidden() {
     for (output, expected) in [
         ("host=db password=a,b user=me", "host=db password=<hidden> user=me"),
-        ("Server=db;PWD={a;b};Pass = 'a b' x", "Server=db;PWD={<hidden>};Pass = '<hidden>' x"),
+        ("Server=db;PWD={a;b};db_pass = 'a b' x", "Server=db;PWD={<hidden>};db_pass = '<hidden>' x"),
         (r#"{"api_key": "a\"b", "up": 1}"#, r#"{"api_key": "<hidden>", "up": 1}"#),
+        (r#"{\"secret_key\":\"a\"} b"#, r#"{\"secret_key\":<hidden> b"#),
         (r#"--db-token="cut"#, r#"--db-token="<hidden>"#),
         ("bad URL pg://me:a b@db/x, é=1 pwd=", "bad URL pg://<hidden>@db/x, é=1 pwd="),
     ] {
@@ -566,6 +567,6 @@ fn secret_settings_and_passwords_with_spaces_are_hidden() {
         assert_eq!([&shown, &check_output_for_records(&shown)], [expected; 2]);
     }
 
-    let harmless = "token: not found; passed=3; http://db:80 mailed a@b; Get http://db: ask a@b";
+    let harmless = "token: not found; pass=3; http://db:80 mailed a@b; Get http://db: ask a@b";
     assert_eq!(check_output_for_records(harmless), harmless);
 }
