@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use state::snapshot::Record;
-use state::{Index, State};
+use state::{Index, Level, State};
 
 use crate::codec;
 
@@ -56,7 +56,8 @@ impl Digest {
     /// Reads the whole state, so it takes about as long as a snapshot.
     pub fn of(state: &State) -> Result<Digest, codec::Error> {
         let mut hashes = BTreeMap::<_, Sha256>::new();
-        let mut records = state.records().filter_map(|record| Some((table(&record)?, record))).peekable();
+        let records = state.records().map(|record| comparable(record, state.level()));
+        let mut records = records.filter_map(|record| Some((table(&record)?, record))).peekable();
         while let Some(&(table, _)) = records.peek() {
             let run = std::iter::from_fn(|| records.next_if(|(next, _)| *next == table)).map(|(_, record)| record);
             codec::write_at(Index(0), run, hashes.entry(table).or_default())?;
@@ -69,6 +70,14 @@ impl Digest {
         let tables: BTreeSet<&String> = self.tables.keys().chain(other.tables.keys()).collect();
         let differences = tables.into_iter().filter(|table| self.tables.get(*table) != other.tables.get(*table));
         Comparison { index: self.index, differences: differences.cloned().collect() }
+    }
+}
+
+/// Entries of level 13 may spell a node differently on each server. Compat: at that level, other servers hash the spelling.
+fn comparable(record: Record, level: Level) -> Record {
+    match record {
+        Record::Timeline(timeline) if level > Level::TIMELINE => Record::Timeline(timeline.with_folded_nodes()),
+        other => other,
     }
 }
 
@@ -116,9 +125,10 @@ pub fn compare(digests: &BTreeMap<String, Digest>, leader: &str) -> BTreeMap<Str
 #[cfg(test)]
 mod tests {
     use state::kv::{Entry, KvsRequest, Op};
-    use state::{Command, Index, State};
+    use state::snapshot::Record;
+    use state::{Command, Index, Level, State};
 
-    use super::{Digest, checkpoint_id, compare, entry};
+    use super::{Digest, checkpoint_id, comparable, compare, entry};
 
     /// Each server has one key, written at the given index. The first server leads.
     fn differing(servers: &[(&str, u64)]) -> Vec<String> {
@@ -138,6 +148,17 @@ mod tests {
         assert_eq!(differing(&[("b", 1), ("a", 1), ("a", 1)]), ["kv", "", ""]);
         assert_eq!(differing(&[("a", 1), ("a", 2)]), ["", "kv"]);
         assert!(differing(&[("a", 1)]).is_empty());
+    }
+
+    #[test]
+    fn the_spelling_of_a_node_in_a_timeline_counts_only_at_level_13() {
+        for (level, is_equal) in [(Level::TIMELINE, false), (Level::TIMELINE_TOKENS, true)] {
+            let [one, other] = ["n", "N"].map(|node| {
+                let track = serde_json::json!({"Track": {"Service": "web", "Entries": [{"Node": node}]}});
+                format!("{:?}", comparable(Record::Timeline(serde_json::from_value(track).unwrap()), level))
+            });
+            assert_eq!(one == other, is_equal);
+        }
     }
 
     #[test]

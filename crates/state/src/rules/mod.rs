@@ -75,6 +75,8 @@ pub(crate) enum Rule {
     TimelinesStoreNoPasswords,
     /// A registration keeps the cause `anti-entropy`.
     TimelinesNameRepairs,
+    /// Otherwise, an entry spells its node as the instance does. A snapshot loses that spelling, so servers may differ.
+    TimelinesSpellNodesAsTheCatalog,
 }
 
 impl Rule {
@@ -107,9 +109,10 @@ impl Rule {
             Rule::GroupsReuseNames | Rule::ExpelledNodeIdsMayReturn | Rule::RestoreDropsFormerMembers => {
                 (Level::TIMELINE, None)
             }
-            Rule::TimelinesNameAllTokens | Rule::TimelinesStoreNoPasswords | Rule::TimelinesNameRepairs => {
-                (Level::TIMELINE_TOKENS, None)
-            }
+            Rule::TimelinesNameAllTokens
+            | Rule::TimelinesStoreNoPasswords
+            | Rule::TimelinesNameRepairs
+            | Rule::TimelinesSpellNodesAsTheCatalog => (Level::TIMELINE_TOKENS, None),
         }
     }
 }

@@ -3,6 +3,7 @@
 use wire::duration::GoDuration;
 use wire::time::GoTime;
 
+use super::query::instance_of;
 use super::record::View;
 use super::{Cause, Check, Entry, Event, Status};
 use crate::catalog::{fold, index};
@@ -79,8 +80,7 @@ fn has_died(state: &State, service: &Folded, since: GoTime) -> bool {
 
 /// Consul's agents name neither themselves nor a cause, so only the length of the failure tells.
 fn may_be_timeout(state: &State, service: &Folded, removal: &Entry) -> bool {
-    let is_earlier =
-        |it: &Entry| it.index < removal.index && it.node == removal.node && it.service_id == removal.service_id;
+    let is_earlier = |it: &Entry| it.index < removal.index && instance_of(it) == instance_of(removal);
     let changed = state.timelines.entries_of(service).filter(|it| is_earlier(it)).map(|it| it.time).max();
 
     removal.cause == Cause::Deregistration

@@ -89,13 +89,13 @@ impl Census {
     fn undo(&mut self, entries: &[Entry]) -> Vec<Point> {
         let mut by_instance: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for entry in entries {
-            by_instance.entry((&entry.node, &entry.service_id)).or_default().push(entry);
+            by_instance.entry(instance_of(entry)).or_default().push(entry);
         }
 
         let mut steps = Vec::new();
         for entry in entries {
             let (index, time) = entry.start();
-            let own = &by_instance[&(&entry.node, &entry.service_id)];
+            let own = &by_instance[&instance_of(entry)];
             let before = folded_phase(own, index).or(entry.previous_status.map(Phase::Steady));
 
             steps.push((index, time, entry, before));
@@ -116,6 +116,10 @@ impl Census {
         points.reverse();
         points
     }
+}
+
+pub(super) fn instance_of(entry: &Entry) -> (Folded, Folded) {
+    (fold(&entry.node), fold(&entry.service_id))
 }
 
 fn hides_status(entry: &Entry) -> bool {

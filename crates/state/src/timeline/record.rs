@@ -137,8 +137,9 @@ impl<'a> View<'a> {
         failing.max_by_key(|check| weight(check)).map(|check| summary(check))
     }
 
-    fn entry(&self, event: Event, cause: Cause) -> Entry {
-        let node = self.instance.node.to_string();
+    fn entry(&self, state: &State, event: Event, cause: Cause) -> Entry {
+        let stored = self.node.filter(|_| state.follows(Rule::TimelinesSpellNodesAsTheCatalog));
+        let node = stored.map_or_else(|| self.instance.node.to_string(), |node| node.node.clone());
         let service_id = self.instance.service.id.clone();
         Entry { node, service_id, event, cause, address: self.address(), count: 1, ..Entry::default() }
     }
@@ -151,7 +152,8 @@ fn registration(state: &State, new: &View<'_>, author: &Author) -> Named {
     let is_repair = author.cause == Some(Cause::AntiEntropy) && state.follows(Rule::TimelinesNameRepairs);
     let cause = if is_repair { Cause::AntiEntropy } else { Cause::Registration };
 
-    let entry = Entry { status: Some(new.status()), check: new.worst_failure(), ..new.entry(Event::Registered, cause) };
+    let entry =
+        Entry { status: Some(new.status()), check: new.worst_failure(), ..new.entry(state, Event::Registered, cause) };
     (Arc::clone(&new.instance.service), with_token(entry, state, author))
 }
 
@@ -166,7 +168,7 @@ fn removal(state: &State, old: &View<'_>, author: &Author, is_renamed: bool) -> 
         previous_status: Some(old.status()),
         check: old.worst_failure(),
         agent: author.agent.clone(),
-        ..old.entry(Event::Removed, cause)
+        ..old.entry(state, Event::Removed, cause)
     };
     (Arc::clone(&old.instance.service), with_token(entry, state, author))
 }
@@ -174,9 +176,9 @@ fn removal(state: &State, old: &View<'_>, author: &Author, is_renamed: bool) -> 
 fn change(state: &State, old: &View<'_>, new: &View<'_>, author: &Author) -> Option<Named> {
     let check = changed_check(old, new);
     let entry = if old.target() == new.target() {
-        new.entry(Event::Status, cause_of(&check.as_ref()?.check_id))
+        new.entry(state, Event::Status, cause_of(&check.as_ref()?.check_id))
     } else {
-        let moved = Entry { previous_address: old.address(), ..new.entry(Event::Address, Cause::Registration) };
+        let moved = Entry { previous_address: old.address(), ..new.entry(state, Event::Address, Cause::Registration) };
         if state.follows(Rule::TimelinesNameAllTokens) { with_token(moved, state, author) } else { moved }
     };
 

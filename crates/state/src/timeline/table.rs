@@ -11,7 +11,7 @@ use wire::time::GoTime;
 
 use super::{Entry, folding};
 use crate::byte_map::ByteMap;
-use crate::catalog::{key_of, under};
+use crate::catalog::{fold, key_of, under};
 use crate::{Folded, Index};
 
 pub(super) const PER_INSTANCE_MAX: usize = 20;
@@ -76,6 +76,20 @@ pub struct TimelineRecord {
     head: Option<Arc<Head>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     track: Option<Arc<Track>>,
+}
+
+impl TimelineRecord {
+    /// The same record with the names of its nodes in lower case.
+    #[must_use]
+    pub fn with_folded_nodes(mut self) -> Self {
+        for entry in self.track.iter_mut().flat_map(|track| &mut Arc::make_mut(track).entries) {
+            let folded = fold(&entry.node);
+            if *folded != *entry.node {
+                Arc::make_mut(entry).node = (*folded).to_owned();
+            }
+        }
+        self
+    }
 }
 
 impl Table {

@@ -428,6 +428,22 @@ fn a_server_that_has_loaded_a_snapshot_drops_the_same_entries_at_the_total_limit
 }
 
 #[test]
+fn a_server_that_has_loaded_a_snapshot_spells_nodes_alike_from_level_14_on() {
+    for (level, is_alike) in [(Level::TIMELINE, false), (Level::TIMELINE_TOKENS, true)] {
+        let mut world = with_web();
+        world.state.level = level;
+        world.run(Command::Register(decode(json!({"Node": "N", "Address": "10.0.0.2"}))));
+
+        let mut other = World { state: world.reloaded(), now: world.now };
+        for world in [&mut world, &mut other] {
+            world.flap(1, 0);
+            world.remove(json!({"Node": "n"}), Cause::NodeLeft);
+        }
+        assert_eq!(world.timeline("web") == other.timeline("web"), is_alike);
+    }
+}
+
+#[test]
 fn a_busy_service_does_not_push_out_a_vanished_one() {
     let mut world = with_web();
     world.remove(json!({"Node": "n", "ServiceID": "web-1"}), Cause::Timeout);
