@@ -121,8 +121,8 @@ pub struct DeregisterAnywhere {
     pub service_id: String,
     /// May be empty if only one node has the ID.
     pub node: String,
-    /// The agent that has taken the request, for the timeline.
-    pub agent: String,
+    /// The agent that has taken the request, for the timeline. `Agent` is a field of every call's envelope.
+    pub asking_agent: String,
 }
 
 impl DeregisterAnywhere {
@@ -171,14 +171,14 @@ impl Endpoint for DeregisterAnywhere {
         drop(state);
         server.require_level(Level::HISTORY).await?;
         if !has_agent {
-            let author = Some(Author::of_removal(Cause::Deregistration, &self.agent));
+            let author = Some(Author::of_removal(Cause::Deregistration, &self.asking_agent));
             let request = DeregisterRequest { node, service_id, author, ..DeregisterRequest::default() };
             return server.write(Command::Deregister(request), &**may).await.map(|_| true);
         }
 
         let (service_name, destination) = (service.service.clone(), service.proxy.destination_service_name.clone());
         let accessor = accessor_of(&**may).unwrap_or_default().to_owned();
-        let agent = self.agent[..self.agent.floor_char_boundary(AGENT_BYTES_MAX)].to_owned();
+        let agent = self.asking_agent[..self.asking_agent.floor_char_boundary(AGENT_BYTES_MAX)].to_owned();
         let open = orders.open(Order { node: node.clone(), service_id, service_name, destination, accessor, agent })?;
         let is_gone = |state: &State, seen: &mut ReadSet| {
             seen.note(Topic::Node(node.as_str().into()));

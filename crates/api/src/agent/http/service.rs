@@ -158,7 +158,8 @@ async fn deregister(api: &Api, req: &mut Request, caller: &Caller) -> Result<Rep
         let elsewhere = elsewhere.map(|datacenter| api.resolve_for(datacenter, &caller.token));
         if elsewhere.is_some() || !(is_here && may_be_this_node) {
             let caller = elsewhere.as_ref().unwrap_or(caller);
-            let request = DeregisterAnywhere { service_id: id, node, agent: api.agent.settings().node_name.clone() };
+            let asking_agent = api.agent.settings().node_name.clone();
+            let request = DeregisterAnywhere { service_id: id, node, asking_agent };
             caller.cluster(api).run(&request, &caller.may).await?;
             return Ok(Reply::empty());
         }
