@@ -68,6 +68,8 @@ pub(crate) enum Append {
     /// The peer may refuse these entries, so they must stay below [`TRANSFER_BYTES`].
     Guess,
     Empty,
+    /// It only carries the commit index, so the leader needs no response.
+    CommitNotice,
 }
 
 /// An append with entries that is under way.
@@ -167,7 +169,10 @@ impl Flow {
                 self.is_prompted &= matched + 1 < next;
                 let has_news = self.told_commit < committed.min(next - 1) && !self.is_backed_up();
                 let is_idle = self.tick >= self.appended_in + IDLE_TICKS;
-                (self.take_check() || has_news || is_idle).then_some(Append::Empty)
+                if self.take_check() || is_idle {
+                    return Some(Append::Empty);
+                }
+                has_news.then_some(Append::CommitNotice)
             }
         }
     }

@@ -3,7 +3,7 @@
 //! Compat: older servers refuse longer messages. So these notes travel in fields that raft does not use in that type of
 //! message, where older servers ignore them and send zeros.
 
-use raft::eraftpb::Message;
+use raft::eraftpb::{Message, MessageType};
 
 use crate::Room;
 use crate::timing::TICK_MAX_NS;
@@ -94,4 +94,13 @@ pub(crate) fn vouch(request: &mut Message) {
 
 pub(crate) fn vouches(request: &Message) -> bool {
     request.request_snapshot != 0
+}
+
+/// Marks an empty append that only carries the commit index. The follower responds only if it rejects it.
+pub(crate) fn commit_notice(append: Message) -> Message {
+    Message { request_snapshot: 1, ..append }
+}
+
+pub(crate) fn is_commit_notice(message: &Message) -> bool {
+    message.get_msg_type() == MessageType::MsgAppend && message.request_snapshot != 0 && message.entries.is_empty()
 }

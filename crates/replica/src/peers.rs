@@ -11,7 +11,7 @@ use state::State;
 use crate::configuration::{Configuration, Peer};
 use crate::leader::Offer;
 use crate::message::{RaftMessage, offer_level, offered_level};
-use crate::notes::{FollowerNote, LeaderNote, vouch};
+use crate::notes::{FollowerNote, LeaderNote, is_commit_notice, vouch};
 use crate::repair::Loss;
 use crate::timing::PLEDGE_TICKS;
 use crate::{Error, Moment, Replica, SnapshotMeta};
@@ -143,10 +143,14 @@ impl Replica {
                 _ => {}
             }
         }
-        self.probe.received(&message);
-        self.note_flow(&mut message, now);
-        // Errors only occur for peers that have been removed.
-        let _ = self.node.step(message);
+        if is_commit_notice(&message) {
+            self.take_commit_notice(message);
+        } else {
+            self.probe.received(&message);
+            self.note_flow(&mut message, now);
+            // Errors only occur for peers that have been removed.
+            let _ = self.node.step(message);
+        }
         self.settle();
     }
 

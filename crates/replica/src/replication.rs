@@ -12,6 +12,7 @@ use raft::eraftpb::{Message, MessageType};
 use raft::{Inflights, Progress, ProgressState, Raft, StateRole};
 
 use crate::flow::{Append, Flow, Mode, Position, TRANSFER_BYTES};
+use crate::notes::commit_notice;
 use crate::view::LogView;
 use crate::{Moment, Replica};
 
@@ -126,6 +127,20 @@ impl Replica {
         }
     }
 
+    /// Passes a commit notice to raft, and drops the acknowledgement. It would wake the leader for nothing. If an
+    /// earlier acknowledgement was lost, the leader checks after the next heartbeat.
+    pub(crate) fn take_commit_notice(&mut self, notice: Message) {
+        let term = notice.term;
+        let queued = self.node.raft.msgs.len();
+        // Errors only occur for peers that have been removed.
+        let _ = self.node.step(notice);
+
+        let responses = &mut self.node.raft.msgs;
+        if responses.len() > queued {
+            responses.pop_if(|response| !response.reject && response.term == term);
+        }
+    }
+
     /// Whether a peer follows this leader, and many entries or a snapshot are under way to it.
     pub(crate) fn is_receiving(&self, number: u64) -> bool {
         let patience = self.settings.timing.election_ticks() as u64;
@@ -168,6 +183,7 @@ fn add_appends(raft: &mut Raft<LogView>, to: u64, flow: &mut Flow, due: &mut Vec
             Append::Entries(bytes) => next_message(raft, to, bytes),
             Append::Guess => next_message(raft, to, TRANSFER_BYTES / 2),
             Append::Empty => empty_append(raft, to).or_else(|| next_message(raft, to, 0)),
+            Append::CommitNotice => empty_append(raft, to).map(commit_notice).or_else(|| next_message(raft, to, 0)),
         };
         let Some(mut message) = made else { return };
         if append == Append::Guess && bytes_of(&message) >= TRANSFER_BYTES {

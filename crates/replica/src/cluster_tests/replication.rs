@@ -1,5 +1,7 @@
 //! Appends and heartbeats that are lost, late or overtaken.
 
+use std::cell::{Cell, RefCell};
+
 use raft::eraftpb::{Message, MessageType};
 
 use super::{Pool, set};
@@ -44,6 +46,48 @@ fn lost_append_is_repeated_after_the_next_heartbeat() {
         exchange(&mut pool, |_| false);
         assert!(pool.agree());
     }
+}
+
+#[test]
+fn follower_acknowledges_a_lone_write_once_and_applies_it_without_a_heartbeat() {
+    let (mut pool, followers) = settled(&["a", "b", "c"]);
+    let responses = RefCell::new(Vec::new());
+
+    pool.leader().propose(ProposalId(1), set("k")).unwrap();
+    exchange(&mut pool, |RaftMessage { message, .. }| {
+        responses.borrow_mut().extend((message.from == followers[0]).then_some(message.get_msg_type()));
+        false
+    });
+
+    assert!(pool.agree());
+    assert_eq!(responses.into_inner(), [MessageType::MsgAppendResponse]);
+}
+
+#[test]
+fn follower_rejects_a_commit_notice_after_a_lost_append() {
+    let (mut pool, followers) = settled(&["a", "b", "c"]);
+    let is_lost = Cell::new(true);
+
+    pool.leader().propose(ProposalId(1), set("k")).unwrap();
+    let lost = exchange(&mut pool, |parcel| parcel.message.to == followers[0] && is_lost.replace(false));
+
+    assert_eq!(lost[0].message.entries.len(), 1);
+    assert!(pool.agree());
+}
+
+#[test]
+fn leader_learns_of_a_lost_acknowledgement_after_the_next_heartbeat() {
+    let (mut pool, followers) = settled(&["a", "b", "c"]);
+    let matched = |pool: &mut Pool| pool.leader().node.raft.prs().get(followers[0]).unwrap().matched;
+    let before = matched(&mut pool);
+
+    pool.leader().propose(ProposalId(1), set("k")).unwrap();
+    exchange(&mut pool, |parcel| parcel.message.from == followers[0]);
+    assert_eq!(matched(&mut pool), before);
+
+    pool.leader().confirm(ProposalId(2)).unwrap();
+    exchange(&mut pool, |_| false);
+    assert_eq!(matched(&mut pool), before + 1);
 }
 
 #[test]
