@@ -44,6 +44,7 @@ fn main() -> Result<()> {
         Some("bare-http") => runtime.block_on(bare::http(arguments.get(1).map_or("", String::as_str))),
         Some("bare-epoll") => bare::epoll(arguments.get(1).map_or("", String::as_str)),
         Some("bare-udp") => bare::udp(),
+        Some("bare-forwarder") => production::limit::forward(),
         Some("bodies") => runtime.block_on(bodies::run(&arguments[1..])),
         Some("large-fleet") => runtime.block_on(large_fleet::run()),
         Some("production") => runtime.block_on(production::run(&arguments[1..])),

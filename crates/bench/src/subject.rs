@@ -127,6 +127,14 @@ impl Bare {
         Bare::start(&["bare-udp"])
     }
 
+    pub(crate) fn forwarder() -> Result<Self> {
+        Bare::start(&["bare-forwarder"])
+    }
+
+    pub(crate) fn pid(&self) -> u32 {
+        self.child.id()
+    }
+
     fn start(arguments: &[&str]) -> Result<Self> {
         let mut child = Command::new(std::env::current_exe()?).args(arguments).stdout(Stdio::piped()).spawn()?;
         let mut line = String::new();

@@ -7,6 +7,7 @@ mod checks;
 mod deployment;
 mod external;
 mod flap;
+pub(crate) mod limit;
 mod proxies;
 mod proxyless;
 pub(crate) mod registrations;
@@ -21,8 +22,9 @@ use crate::row::{HEADING, Row};
 use crate::subject::binary;
 use crate::watchers;
 
-const SCENARIOS: [&str; 11] = [
+const SCENARIOS: [&str; 12] = [
     "requests",
+    "limit",
     "tenfold",
     "rollout",
     "flap",
@@ -35,7 +37,7 @@ const SCENARIOS: [&str; 11] = [
     "proxyless",
 ];
 /// The peer does not run these.
-const ONLY_OURS: [&str; 2] = ["external", "proxyless"];
+const ONLY_OURS: [&str; 3] = ["limit", "external", "proxyless"];
 
 /// One result of one binary.
 struct Figure {
@@ -80,6 +82,7 @@ pub(crate) async fn run(arguments: &[String]) -> Result<()> {
 async fn measure(scenario: &str, binary: &Path) -> Result<Vec<Figure>> {
     match scenario {
         "requests" => requests::cost(binary).await,
+        "limit" => limit::run().await,
         "tenfold" => requests::growth(binary).await,
         "rollout" => rollout::run(binary).await,
         "flap" => flap::run(binary).await,
