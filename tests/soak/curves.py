@@ -13,7 +13,7 @@ Sample = dict[str, float]
 
 MEGABYTE = 1e6
 # The formula of docs/cluster/large-fleets.md.
-PARTS_FACTOR = 2
+PARTS_FACTOR = 1.5
 STATE_FACTOR = 3
 TASK_BYTES = 10_000
 
