@@ -125,7 +125,11 @@ fn returned_servers_wait_while_the_survivor_reboots() {
 
 #[test]
 fn servers_join_a_recovery_after_many_wrong_files() {
-    let outcome = mistakes::run(78, Planted::Nothing);
-    assert_eq!(outcome.breaches, [""; 0]);
-    assert!(outcome.figures.of(Counter::WrongFiles) > 4, "the seed has changed its meaning");
+    // Any change of the messages changes what a seed does. The first seed only saves time; `--nocapture` shows the best.
+    let found = (80..1000).find(|seed| {
+        let outcome = mistakes::run(*seed, Planted::Nothing);
+        assert_eq!(outcome.breaches, [""; 0], "seed {seed}");
+        outcome.figures.of(Counter::WrongFiles) > 4
+    });
+    println!("seed {}", found.expect("no seed has enough wrong files"));
 }
