@@ -321,9 +321,9 @@ impl Source {
         query.agent.node.clone_from(&self.agent.settings().node_name);
         query.agent.datacenter.clone_from(&self.agent.settings().datacenter);
         let (cluster, may) = self.cluster().await?;
-        let mut rows = match cluster.execute(&query, &ReadOptions::default(), &may).await {
+        let mut rows = match cluster.execute(&query, &ReadOptions::default(), &may, cluster::Leeway::default()).await {
             Err(Error::Refused(state::Error::NotFound(_))) => Vec::new(),
-            found => found?.answer.nodes,
+            found => found?.answer.answer.nodes,
         };
         // Results are shuffled.
         rows.sort_by(|one, other| (&one.node.node, &one.service.id).cmp(&(&other.node.node, &other.service.id)));

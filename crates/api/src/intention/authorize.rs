@@ -5,7 +5,7 @@
 
 use acl::{Need, Resource};
 use ca::{SpiffeId, Subject};
-use cluster::{CacheControl, Cached};
+use cluster::{CacheControl, Cached, Leeway, Read};
 use serde::{Deserialize, Serialize};
 use server::{ReadMode, ReadOptions};
 use state::intention::{Decision, IntentionMatch, is_default_tenant};
@@ -41,10 +41,13 @@ pub(super) async fn authorize(api: &Api, req: &mut Request, caller: &Caller) -> 
     caller.may.require(Need::write(Resource::Service(&target)))?;
 
     let may = api.resolve(&caller.token, Decides::There).await?.may;
-    let (query, options) =
-        (IntentionMatch::destination(&target), ReadOptions { mode: ReadMode::Stale, ..ReadOptions::default() });
-    let Cached { answer, age } = api.cluster.read_cached(&query, &options, &may, &CacheControl::default()).await?;
-    let mut intentions = answer.answer.into_iter().flatten();
+    let query = IntentionMatch::destination(&target);
+    let options = ReadOptions { mode: ReadMode::Stale, ..ReadOptions::default() };
+    let read = Read { query: &query, options: &options, may: &may, key: None };
+    let control = CacheControl::default();
+    let Cached { answer, age } = api.cluster.read_for_client(&read, Leeway::with_cache(Some(&control))).await?;
+
+    let mut intentions = answer.decoded(&query)?.of::<IntentionMatch>().answer.into_iter().flatten();
     let deciding = intentions.find(|intention| intention.source_ns == namespace && intention.matches_source(&client));
     let Decision { allowed, reason, .. } = Decision::new(deciding, api.settings.default_intention);
     let mut reply = Reply::json(&Response { authorized: allowed, reason });

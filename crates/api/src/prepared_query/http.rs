@@ -164,7 +164,7 @@ async fn execute(api: &Api, req: &Request, caller: &Caller, name: &str) -> Resul
         agent: own,
     };
     let cluster = caller.cluster(api);
-    let found = cluster.execute_for_client(&query, &options.read, &caller.may, options.leeway(req)).await;
+    let found = cluster.execute(&query, &options.read, &caller.may, options.leeway(req)).await;
     let Cached { answer: mut found, age } = found.map_err(|error| {
         let failure = failed(req, error.into());
         // Compat: with `?cached`, a missing query is reported as a cache error.

@@ -15,10 +15,10 @@ use crate::features::failover::fail_over;
 use crate::features::peering::PeeringQuery;
 use crate::route::call::{Attempt, Request};
 use crate::rpc::{AnyRpcQuery, RpcQuery, unpack};
-use crate::{Answered, CacheControl, Cached, ClientAnswers, Cluster, Error, Leeway, Offline, Read};
+use crate::{Answered, Cached, ClientAnswers, Cluster, Error, Leeway, Offline, Read};
 
 impl Cluster {
-    /// Evaluates a query.
+    /// Evaluates a query that the agent itself needs.
     pub fn read<'a, Q: RpcQuery>(
         &'a self,
         query: &'a Q,
@@ -37,27 +37,12 @@ impl Cluster {
         async move { self.read_shared(&Read { query, options, may, key: None }).await?.decoded(query) }.boxed()
     }
 
-    /// Evaluates a query or returns the cached response. Retries on the leader if the result is too stale.
-    pub async fn read_shared(&self, read: &Read<'_>) -> Result<Answered, Error> {
+    /// Asks a server. At a client agent, equal reads may share one call.
+    async fn read_shared(&self, read: &Read<'_>) -> Result<Answered, Error> {
         match self.client_answers().filter(|_| ClientAnswers::sharing(self, read) != Sharing::None) {
             Some(answers) => Ok(answers.read(self, read, None, Leeway::default()).await?.answer),
             None => self.route.read_at_server(read).await.map(Answered::Result),
         }
-    }
-
-    /// Evaluates a query whose answer may come from this agent's cache.
-    ///
-    /// A server answers from its own state, which is newer than any cache, and needs no leader for it.
-    pub async fn read_cached<Q: RpcQuery>(
-        &self,
-        query: &Q,
-        options: &ReadOptions,
-        may: &Arc<dyn Authorizer>,
-        control: &CacheControl,
-    ) -> Result<Cached<QueryResult<Q::Answer>>, Error> {
-        let read = Read { query, options, may, key: None };
-        let Cached { answer, age } = self.read_for_client(&read, Leeway::with_cache(Some(control))).await?;
-        Ok(Cached { answer: answer.decoded(query)?.of::<Q>(), age })
     }
 
     /// Evaluates the query of a client. Unlike the agent's own reads, it may be answered without servers.
@@ -84,34 +69,22 @@ impl Cluster {
         Either::Right(self.read_shared(read).map_ok(uncached))
     }
 
-    /// Executes a prepared query, with failover if it is configured and no local instance is healthy.
+    /// Executes a client's prepared query, with failover if it is configured and no local instance is healthy.
     pub async fn execute(
-        &self,
-        query: &PreparedQueryExecute,
-        options: &ReadOptions,
-        may: &Arc<dyn Authorizer>,
-    ) -> Result<QueryResult<Executed>, Error> {
-        let found = self.read(query, options, may).await?;
-        match self.server() {
-            Some(server) => Ok(fail_over(server, found, query, options, may).await),
-            None => Ok(found),
-        }
-    }
-
-    /// Like `execute`, for a client of this agent: see [`Cluster::read_for_client`].
-    pub async fn execute_for_client(
         &self,
         query: &PreparedQueryExecute,
         options: &ReadOptions,
         may: &Arc<dyn Authorizer>,
         leeway: Leeway<'_>,
     ) -> Result<Cached<QueryResult<Executed>>, Error> {
-        if self.server().is_some() {
+        if let Some(server) = self.server() {
             // A server's own state is newer than any cache, and needs no leader.
             let options =
                 ReadOptions { mode: leeway.cache.map_or(options.mode, |_| ReadMode::Stale), ..options.clone() };
-            return Ok(Cached { answer: self.execute(query, &options, may).await?, age: None });
+            let found = self.read(query, &options, may).await?;
+            return Ok(Cached { answer: fail_over(server, found, query, &options, may).await, age: None });
         }
+
         let read = Read { query, options, may, key: None };
         let Cached { answer, age } = self.read_for_client(&read, leeway).await?;
         Ok(Cached { answer: answer.decoded(query)?.of::<PreparedQueryExecute>(), age })

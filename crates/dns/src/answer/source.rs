@@ -100,7 +100,7 @@ impl Fetched {
                 let Freshness { options, cache, translates_from } = freshness;
                 let control = cache.as_ref().filter(|_| cluster.server().is_none());
                 let mut read = cluster
-                    .execute_for_client(&query, &options, &may, Leeway::with_cache(control))
+                    .execute(&query, &options, &may, Leeway::with_cache(control))
                     .await
                     .map(|cached| cached.answer);
                 if let (Ok(found), Some(own)) = (&mut read, translates_from)
