@@ -23,6 +23,10 @@ pub fn sample_stacks(per_second: i32, wait: impl FnOnce()) -> io::Result<Stacks>
     let cpu_time = || nix::time::ClockId::CLOCK_PROCESS_CPUTIME_ID.now().map(Duration::from);
     // The library needs a temporary file. If it fails to create one, it never tries again.
     drop(tempfile::NamedTempFile::new()?);
+    if cfg!(target_env = "musl") {
+        load_unwind_tables()?;
+    }
+
     let profiler = pprof::ProfilerGuardBuilder::default().frequency(per_second).blocklist(&NOT_SAMPLED);
     let profiler = profiler.build().map_err(io::Error::other)?;
     let before = cpu_time()?;
@@ -33,6 +37,14 @@ pub fn sample_stacks(per_second: i32, wait: impl FnOnce()) -> io::Result<Stacks>
     drop(profiler);
     let counts = report.data.into_iter().map(|(frames, count)| (stack(&frames.into()), count.unsigned_abs() as u64));
     Ok(Stacks { counts: counts.collect(), duration: report.timing.duration, cpu_time })
+}
+
+/// The unwinder for musl allocates its tables in the first signal handler. That signal must not interrupt the allocator.
+#[cfg(unix)]
+fn load_unwind_tables() -> io::Result<()> {
+    // The timer's own first signal comes only after a second of CPU time.
+    let _profiler = pprof::ProfilerGuard::new(1).map_err(io::Error::other)?;
+    Ok(nix::sys::signal::raise(nix::sys::signal::SIGPROF)?)
 }
 
 #[cfg(windows)]

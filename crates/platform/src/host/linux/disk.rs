@@ -11,7 +11,7 @@ use crate::host::Disk;
 use crate::host::facts::percent;
 
 /// Magic numbers of common root file systems (`statfs(2)`) and Consul's names for them.
-const TYPES: [(i64, &str); 16] = [
+const TYPES: [(i128, &str); 16] = [
     (0xEF53, "ext2/ext3"),
     (0x5846_5342, "xfs"),
     (0x9123_683E, "btrfs"),
@@ -35,8 +35,8 @@ impl Disk {
         let found = statfs(path)?;
         let block = u64::try_from(found.block_size()).unwrap_or(0);
         let size = |blocks: u64| blocks.saturating_mul(block);
-        #[allow(clippy::useless_conversion)] // The number's width depends on the machine.
-        let number = i64::from(found.filesystem_type().0);
+        // The number's width and sign depend on the machine and the C library.
+        let number = i128::from(found.filesystem_type().0);
         let (inodes_total, inodes_free) = (found.files(), found.files_free());
         let mut disk = Disk {
             path: path.to_owned(),
