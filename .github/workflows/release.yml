@@ -9,8 +9,7 @@ permissions:
 
 jobs:
   release:
-    # The packages need at least the C library of this system.
-    runs-on: ubuntu-22.04
+    runs-on: ubuntu-24.04
     timeout-minutes: 180
     env:
       # A condition cannot read a secret.

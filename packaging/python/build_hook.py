@@ -38,8 +38,14 @@ def compile_in(root: Path) -> Path:
 
 def platform_tag(binary: Path) -> str:
     """On Linux it names the oldest C library that will do, so pip refuses a wheel that could not run."""
-    versions = [int(minor) for minor in re.findall(rb"\0GLIBC_2\.(\d+)", binary.read_bytes())]
+    content = binary.read_bytes()
+    machine = platform.machine()
+    versions = [int(minor) for minor in re.findall(rb"\0GLIBC_2\.(\d+)", content)]
     if sys.platform == "linux" and versions:
-        return f"manylinux_2_{max(versions)}_{platform.machine()}"
+        return f"manylinux_2_{max(versions)}_{machine}"
+
+    # A dynamic binary names its loader in its first page.
+    if sys.platform == "linux" and b"/ld-" not in content[:4096]:
+        return f"manylinux_2_17_{machine}.musllinux_1_1_{machine}"
 
     return re.sub(r"[-.]", "_", sysconfig.get_platform())

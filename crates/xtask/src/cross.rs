@@ -1,4 +1,4 @@
-//! Builds for other systems, on Debian or Ubuntu for x86-64. The missing tools are installed.
+//! Builds for other systems, and the static one, on Debian or Ubuntu. The missing tools are installed.
 
 use std::path::{Path, PathBuf, absolute};
 use std::process::Command;
@@ -71,9 +71,8 @@ impl Target {
     /// A subcommand of Cargo for this target.
     pub(crate) fn cargo(self, subcommand: &str) -> Result<Command> {
         let triple = self.triple();
-        if !Path::new(&output(Command::new("rustc").args(["--print=target-libdir", "--target", triple]))?).exists() {
-            run(Command::new("rustup").args(["target", "add", triple]))?;
-        }
+        add_standard_library(triple)?;
+
         let mut command = cargo(subcommand);
         match self {
             Target::LinuxArm => {
@@ -92,4 +91,23 @@ impl Target {
         command.args(["--locked", "--target", triple, "--target-dir", DIR]);
         Ok(command)
     }
+}
+
+/// Builds a fully optimized binary for this machine that needs no C library, and returns its path.
+pub(crate) fn static_binary() -> Result<PathBuf> {
+    let triple = format!("{}-unknown-linux-musl", std::env::consts::ARCH);
+    add_standard_library(&triple)?;
+    debian_packages(&["musl-tools"], "the binary is linked with musl")?;
+
+    run(cargo("build --locked --profile dist -p curule").args(["--target", &triple, "--target-dir", DIR]))?;
+    Ok(Path::new(DIR).join(triple).join("dist/curule"))
+}
+
+fn add_standard_library(triple: &str) -> Result<()> {
+    let libraries = output(Command::new("rustc").args(["--print=target-libdir", "--target", triple]))?;
+    if Path::new(&libraries).exists() {
+        return Ok(());
+    }
+
+    run(Command::new("rustup").args(["target", "add", triple]))
 }

@@ -4,20 +4,26 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 
 use super::VERSION;
 use super::tree::{FILE, MODIFIED, PROGRAM, Tree};
-use crate::step::output;
+use crate::step::{output, run};
+
+const CHANGELOG: &str = "usr/share/doc/curule/changelog";
 
 /// Adds the control files to `root`, and packs it.
 pub(super) fn build(root: &Tree, architecture: &str, libraries: &str, package: &Path) -> Result<()> {
+    root.copy("packaging/debian/lintian-overrides", "usr/share/lintian/overrides/curule", FILE)?;
+    root.copy("docs/operate/release-notes.md", CHANGELOG, FILE)?;
+    run(Command::new("gzip").args(["--best", "--no-name"]).arg(root.path(CHANGELOG)))?;
+
     let size = output(Command::new("du").args(["-sk", "--apparent-size"]).arg(root.path("")))?;
     let control = fs::read_to_string("packaging/debian/control")?
         .replace("@VERSION@", VERSION)
         .replace("@ARCHITECTURE@", architecture)
         .replace("@SIZE@", size.split('\t').next().unwrap_or_default())
-        .replace("@LIBRARIES@", libraries);
+        .replace("@DEPENDS@", format!("passwd, {libraries}").trim_end_matches(", "));
     root.write("DEBIAN/control", control, FILE)?;
     for (name, mode) in
         [("conffiles", FILE), ("preinst", PROGRAM), ("postinst", PROGRAM), ("prerm", PROGRAM), ("postrm", PROGRAM)]
@@ -29,11 +35,11 @@ pub(super) fn build(root: &Tree, architecture: &str, libraries: &str, package: &
     output(dpkg.arg(root.path("")).arg(package)).map(drop)
 }
 
-/// The packages of the shared libraries that `binary` needs, with their minimum versions.
+/// The packages of the shared libraries that `binary` needs, with their minimum versions. A static one needs none.
 pub(super) fn libraries(binary: &Path) -> Result<String> {
     // dpkg-shlibdeps only runs in a source package.
     let source = Tree::new()?;
     source.write("debian/control", "Source: curule\n", FILE)?;
     let line = output(Command::new("dpkg-shlibdeps").arg("-O").arg(binary).current_dir(source.path("")))?;
-    Ok(line.strip_prefix("shlibs:Depends=").context("dpkg-shlibdeps found no libraries")?.to_owned())
+    Ok(line.trim_start_matches("shlibs:Depends=").to_owned())
 }

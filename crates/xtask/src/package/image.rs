@@ -81,8 +81,9 @@ fn programs(binary: &Path) -> Result<Tree> {
     root.copy("packaging/image/docker-entrypoint.sh", ENTRYPOINT, PROGRAM)?;
     root.copy("packaging/image/su-exec", "usr/local/bin/su-exec", PROGRAM)?;
     // `ldd` fails for a static program, such as the BusyBox of Ubuntu Server.
-    let dynamic = PROGRAMS.into_iter().filter(|program| succeeds(Command::new("ldd").arg(program)));
-    let linked = output(Command::new("ldd").arg(binary).args(dynamic))?;
+    let all = PROGRAMS.map(Path::new).into_iter().chain([binary]);
+    let dynamic = all.filter(|program| succeeds(Command::new("ldd").arg(program)));
+    let linked = output(Command::new("ldd").args(dynamic))?;
     let libraries = linked.split_whitespace().filter(|word| word.starts_with('/') && !word.ends_with(':'));
     let files: BTreeSet<&str> = libraries.chain(PROGRAMS).collect();
     for file in &files {

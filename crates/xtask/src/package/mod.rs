@@ -1,6 +1,6 @@
 //! `package`: builds a tarball, a Debian package, a container image and a wheel from the files in `packaging/`.
 //!
-//! It runs on Debian or Ubuntu. The tarball and the package need at least the C library of the machine that built them.
+//! It runs on Debian or Ubuntu. The binary is static, unless the caller brings another one.
 
 mod debian;
 mod image;
@@ -20,8 +20,9 @@ use self::manual::add_manual;
 pub(crate) use self::others::for_other;
 use self::tree::{FILE, PROGRAM, Tree};
 pub(crate) use self::wheel::wheel;
+use crate::cross;
 use crate::install::debian_packages;
-use crate::step::{Steps, cargo, output, run};
+use crate::step::{Steps, output, run};
 
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The Debian packages that building needs.
@@ -54,10 +55,12 @@ pub(crate) fn package(binary: Option<&str>) -> Result<()> {
 
 /// Building takes one step.
 pub(crate) fn given_or_built(binary: Option<&str>, steps: &mut Steps) -> Result<PathBuf> {
-    if binary.is_none() {
-        steps.run(&mut cargo("build --locked --profile dist -p curule --target-dir target"))?;
+    if let Some(binary) = binary {
+        return Ok(binary.into());
     }
-    Ok(binary.unwrap_or("target/dist/curule").into())
+
+    steps.announce("a static binary with full optimization");
+    cross::static_binary()
 }
 
 /// Writes the three packages into `dir`, and returns their paths.
