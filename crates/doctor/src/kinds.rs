@@ -161,8 +161,8 @@ pub(crate) const HISTORIES_DIFFER: Kind = Kind {
     code: "histories_differ",
     severity: Critical,
     summary: "Servers have different histories, and stay apart",
-    remedy: "Decide which history stays. Run operator raft discard-history on each server of the other one, as the \
-             cause shows. Those servers set their files aside. Delete no data directory.",
+    remedy: "Decide which history stays. Do what the cause says on each server of the other one. Delete no data \
+             directory.",
     manual: "docs/operate/recovery.md#servers-have-different-histories",
     is_logged_elsewhere: true,
 };

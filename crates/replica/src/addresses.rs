@@ -23,6 +23,9 @@ const HEARD_NS: i64 = 3_000_000_000;
 const FORGOTTEN_NS: i64 = 15_000_000_000;
 /// A single copy stays silent for this long after its original has stopped, which may only restart. Gossip waits as long.
 const COPY_SILENCE_NS: i64 = 30_000_000_000;
+/// A server that has moved looks for its original at this interval, for a day. The old machine may only be off.
+const WATCH_INTERVAL_NS: i64 = 5_000_000_000;
+const WATCH_NS: i64 = 24 * 3600 * 1_000_000_000;
 const SENDERS_MAX: usize = 4 * PEERS_MAX;
 
 /// The addresses at which to look for a server, best first. Report each result to [`Replica::take_search`].
@@ -58,6 +61,19 @@ pub(crate) struct Addresses {
     original_seen: Option<Moment>,
     /// Other members were copied too. Such copies are meant as another cluster, and replace no original.
     has_fellow_copies: bool,
+    former: Option<FormerAddress>,
+    /// Two processes with the ID of another member have each had a leader, at that time.
+    twins: Option<([String; 2], Moment)>,
+}
+
+/// Where this server was before it moved. If it runs on a copy of the disk, its original may return there.
+#[derive(Debug)]
+struct FormerAddress {
+    address: String,
+    until: Moment,
+    next_search: Moment,
+    /// The original has a leader, although this server has one too.
+    serves: bool,
 }
 
 #[derive(Debug)]
@@ -153,6 +169,18 @@ impl Addresses {
         }
     }
 
+    /// A leader sends to one address for each ID, so two processes that are both current have different leaders.
+    fn note_twins(&mut self, number: u64, occupants: &[Option<Occupant>], cluster: u64, now: Moment) {
+        let is_twin = |it: &&Occupant| number_of(&it.id) == number && it.cluster == cluster && it.is_current;
+        let mut addresses = occupants.iter().flatten().filter(is_twin).map(|it| &it.address);
+
+        if let Some(one) = addresses.next()
+            && let Some(other) = addresses.find(|other| *other != one)
+        {
+            self.twins = Some(([one.clone(), other.clone()], now));
+        }
+    }
+
     fn note_original(&mut self, me: u64, configuration: &Configuration, now: Moment) {
         let is_elsewhere = |(number, address): &(u64, String)| {
             *number != me && configuration.peers.get(number).is_some_and(|peer| peer.address != *address)
@@ -168,6 +196,22 @@ impl Addresses {
 
     fn is_copy(&self) -> bool {
         self.original_seen.is_some()
+    }
+
+    fn note_own_move(&mut self, from: &str, now: Moment) {
+        if self.former.as_ref().is_none_or(|former| former.address != from) {
+            let until = now.after_ns(WATCH_NS);
+            self.former = Some(FormerAddress { address: from.to_owned(), until, next_search: now, serves: false });
+        }
+    }
+
+    /// The former address, if it is time to look there again.
+    fn due_former_address(&mut self, now: Moment) -> Option<String> {
+        self.former.take_if(|former| former.until < now && !former.serves);
+        let former = self.former.as_mut().filter(|former| former.next_search <= now)?;
+
+        former.next_search = now.after_ns(WATCH_INTERVAL_NS);
+        Some(former.address.clone())
     }
 }
 
@@ -217,10 +261,11 @@ impl Replica {
             return Vec::new();
         }
 
+        let for_original = self.search_for_original(now);
         let configuration = &self.node.store().configuration;
         let others = configuration.peers.keys().filter(|number| **number != self.me);
         let searches = others.filter_map(|number| self.addresses.search(*number, configuration));
-        let mut searches: Vec<_> = searches.chain(self.search_for_original()).collect();
+        let mut searches: Vec<_> = searches.chain(for_original).collect();
         searches.retain(|search| !self.addresses.searching.contains(&search.number));
 
         let addresses = &mut self.addresses;
@@ -233,45 +278,66 @@ impl Replica {
         };
         addresses.moves.retain(is_configured);
         addresses.senders.retain(|_, (_, heard_at)| now.since_ns(*heard_at) < FORGOTTEN_NS);
+        addresses.twins.take_if(|(_, seen)| now.since_ns(*seen) > FORGOTTEN_NS);
         addresses.forget_silent_original(now);
         searches
     }
 
     /// A copy cannot tell itself from a server that has moved, unless the original still answers.
-    fn search_for_original(&self) -> Option<Search> {
-        let configured = &self.configuration().peers.get(&self.me)?.address;
-        let may_be_copy = *configured != self.settings.address && self.leader().is_none();
+    fn search_for_original(&mut self, now: Moment) -> Option<Search> {
+        let configured = &self.node.store().configuration.peers.get(&self.me)?.address;
+        let has_moved = *configured != self.settings.address;
+        if has_moved {
+            self.addresses.note_own_move(configured, now);
+        }
 
-        may_be_copy.then(|| Search { number: self.me, addresses: vec![configured.clone()] })
+        let may_be_copy = has_moved && self.leader().is_none();
+        let address = if may_be_copy { configured.clone() } else { self.addresses.due_former_address(now)? };
+        Some(Search { number: self.me, addresses: vec![address] })
+    }
+
+    /// The addresses of a server and its copy, if both have a leader. The copies have started while the originals were off.
+    #[must_use]
+    pub fn serving_twins(&self) -> Option<[&String; 2]> {
+        let former = self.addresses.former.as_ref().filter(|former| former.serves);
+        let own = former.map(|former| [&self.settings.address, &former.address]);
+
+        own.or_else(|| self.addresses.twins.as_ref().map(|(addresses, _)| addresses.each_ref()))
     }
 
     /// Takes what has answered at each address of a search.
     pub fn take_search(&mut self, search: &Search, occupants: &[Option<Occupant>], now: Moment) -> Result<(), Error> {
         self.addresses.searching.retain(|number| *number != search.number);
         if search.number == self.me {
-            return occupants
-                .iter()
-                .flatten()
-                .try_for_each(|occupant| self.meet_occupant_of_own_address(occupant, now));
+            return self.meet_occupant_of_own_address(occupants.iter().flatten().next(), now);
         }
 
+        self.addresses.note_twins(search.number, occupants, self.node.store().configuration.cluster, now);
         let is_needed = self.needs_for_majority(search.number, HEARD_NS, now);
         self.addresses.settle(search, occupants, &self.node.store().configuration, is_needed, now);
         Ok(())
     }
 
-    fn meet_occupant_of_own_address(&mut self, occupant: &Occupant, now: Moment) -> Result<(), Error> {
-        let own = self.configuration();
-        let is_original = number_of(&occupant.id) == self.me
-            && occupant.cluster == own.cluster
-            && occupant.address != self.settings.address;
-        let is_proven = occupant.is_current || self.addresses.is_copy();
-        if !is_original || !is_proven || self.leader().is_some() || own.is_sole_voter(self.me) {
-            return Ok(());
+    fn meet_occupant_of_own_address(&mut self, occupant: Option<&Occupant>, now: Moment) -> Result<(), Error> {
+        let own = &self.node.store().configuration;
+        let original = occupant.filter(|it| {
+            number_of(&it.id) == self.me && it.cluster == own.cluster && it.address != self.settings.address
+        });
+        let original = original.filter(|it| it.is_current || self.addresses.is_copy());
+
+        let has_leader = self.leader().is_some();
+        if let Some(former) = &mut self.addresses.former {
+            former.serves = has_leader && original.is_some();
         }
 
-        self.addresses.note_original(self.me, &self.node.store().configuration, now);
-        self.meet_original(&occupant.address, now)
+        // A move that the configuration has is final. An election must not turn the server into a copy.
+        let is_unconfirmed = own.peers.get(&self.me).is_some_and(|peer| peer.address != self.settings.address);
+        let Some(original) = original.filter(|_| is_unconfirmed && !has_leader && !own.is_sole_voter(self.me)) else {
+            return Ok(());
+        };
+
+        self.addresses.note_original(self.me, own, now);
+        self.meet_original(&original.address, now)
     }
 
     /// Whether this server has found its original, and so takes no part in Raft.

@@ -3,7 +3,7 @@
 use super::memory::Abstention;
 use super::writes::is_lone;
 use crate::leadership::mix;
-use crate::{Configuration, Replica};
+use crate::{Configuration, Replica, number_of};
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Identity {
@@ -42,6 +42,11 @@ impl Configuration {
         if self.voters() == 1 { self.id_with_voters() } else { self.cluster }
     }
 
+    /// Copies that count as moved have the ID and the voters of their originals.
+    fn id_with_addresses(&self) -> u64 {
+        self.peers.values().filter(|peer| peer.voter).fold(self.cluster, |id, peer| mix(id ^ number_of(&peer.address)))
+    }
+
     fn id_with_voters(&self) -> u64 {
         self.voter_numbers().fold(self.cluster, |id, voter| mix(id ^ voter))
     }
@@ -73,6 +78,8 @@ impl Replica {
             Side::Out
         } else if self.repair.is_some() || !own.votes(self.me) {
             Side::Unknown
+        } else if self.serving_twins().is_some() {
+            Side::Of(own.id_with_addresses())
         } else {
             Side::Of(if is_outgrown { own.id_with_voters() } else { own.history_id() })
         };

@@ -26,9 +26,18 @@ pub(super) fn report_rivals(replica: &mut Replica, shared: &Shared) {
         };
         (peer.address, format!("{both}. {advice}"))
     });
+    let twins = replica.serving_twins().map(|[one, other]| (other.clone(), describe_twins(one, other)));
 
-    shared.troubles.set_all(TroubleKind::HistoriesDiffer, causes.collect());
+    shared.troubles.set_all(TroubleKind::HistoriesDiffer, twins.into_iter().chain(causes).collect());
     *shared.histories.lock() = histories;
+}
+
+fn describe_twins(one: &str, other: &str) -> String {
+    format!(
+        "the servers at {one} and {other} have the same node ID, so one runs on a copied disk. Each has a leader, and may \
+         have writes that the other lacks. Stop either all copies or all originals, and save their data with \
+         `curule snapshot extract DATA_DIR discarded.snap`"
+    )
 }
 
 pub(super) fn report_discarded(activity: &Activity, shared: &Shared) {

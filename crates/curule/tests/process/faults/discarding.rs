@@ -46,12 +46,12 @@ fn causes(agent: &Agent, token: &str, code: &str) -> Option<String> {
 }
 
 #[track_caller]
-fn await_cause(agent: &Agent, token: &str, code: &str, part: &str) {
+pub(crate) fn await_cause(agent: &Agent, token: &str, code: &str, part: &str) {
     wait_until(&format!("{code} says {part:?}"), || causes(agent, token, code).is_some_and(|all| all.contains(part)));
 }
 
 #[track_caller]
-fn await_end(agent: &Agent, code: &str) {
+pub(crate) fn await_end(agent: &Agent, code: &str) {
     wait_until(&format!("{code} is over"), || causes(agent, ROOT, code).is_some_and(|all| all.is_empty()));
 }
 

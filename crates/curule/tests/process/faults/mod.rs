@@ -5,6 +5,7 @@ mod blocked_log;
 mod busy_names;
 mod catching_up;
 mod cluster_identity;
+mod copies;
 mod costly_requests;
 mod damage;
 mod datacenters_net;

@@ -65,7 +65,7 @@ pub(crate) fn writes(agent: &Agent, key: &str) -> bool {
     agent.put(format!("/v1/kv/{key}"), "v").send().code == 200
 }
 
-fn has(agent: &Agent, key: &str) -> bool {
+pub(crate) fn has(agent: &Agent, key: &str) -> bool {
     agent.get(format!("/v1/kv/{key}?stale")).send().code == 200
 }
 

@@ -1,0 +1,93 @@
+//! Copies of all servers start while their originals are off, and so count as moved. Then the originals return.
+
+use conformance::Agent;
+
+use crate::faults::discarding::{await_cause, await_end};
+use crate::faults::repairs::copy;
+use crate::faults::upkeep::{Server, has, three, voters, writes};
+use crate::fixture::FAST;
+use crate::harness::{Home, WAIT_TIMEOUT, wait_until, wait_within};
+use crate::netns::{Net, Node, in_own_network};
+
+const DIFFER: &str = "histories_differ";
+
+fn home_on(node: &Node, name: &str, seed: &Node) -> Home {
+    let home = Home::bare().config(FAST).flag(format!("-node={name}")).flag(format!("-retry-join={}", seed.address()));
+    let data = format!("-data-dir={}", home.data_dir().display());
+    node.houses(home.flag(data).flag("-retry-interval=1s"))
+}
+
+/// Returns the originals and the copies. Only the copies have the key `copies`.
+fn side_by_side(net: &Net, originals: Vec<Server>) -> [Vec<Server>; 2] {
+    assert!(writes(&originals[0].process, "both"));
+    let stop = |Server { node, home, process }| {
+        process.crash();
+        (node, home)
+    };
+    let originals: Vec<(Node, Home)> = originals.into_iter().map(stop).collect();
+
+    let nodes: Vec<Node> = (4..).take(originals.len()).map(|number| net.node(number)).collect();
+    let copy_of = |(at, (_, original)): (usize, &(Node, Home))| {
+        let home = home_on(&nodes[at], &format!("s{at}"), &nodes[0]).flag("-server");
+        copy(&original.data_dir().join("."), &home.data_dir());
+        home
+    };
+    let homes: Vec<Home> = originals.iter().enumerate().map(copy_of).collect();
+
+    let start = |(node, home): (Node, Home)| Server { process: home.start_alone(), node, home };
+    let copies: Vec<Server> = nodes.into_iter().zip(homes).map(start).collect();
+    wait_until("the copies serve", || writes(&copies[0].process, "copies"));
+    wait_until("all have moved", || {
+        let voters = voters(&copies[0].process);
+        let is_listed = |server: &Server| voters.iter().any(|it| it.1 == format!("{}:8300", server.node.address()));
+        copies.iter().all(is_listed)
+    });
+
+    let originals: Vec<Server> = originals.into_iter().map(start).collect();
+    wait_until("the originals serve", || writes(&originals[0].process, "originals"));
+    [originals, copies]
+}
+
+fn lists_server_at(client: &Agent, node: &Node) -> bool {
+    let members = client.get("/v1/agent/members").json();
+    members.as_array().into_iter().flatten().any(|it| it["Addr"] == node.address().to_string() && it["Status"] == 1)
+}
+
+#[test]
+fn doctor_reports_the_original_of_a_sole_voter_until_it_stops() {
+    in_own_network(|net| {
+        let node = net.node(1);
+        let home = home_on(&node, "s0", &node).flag("-server").flag("-bootstrap-expect=1");
+        let process = home.start();
+        let [originals, copies] = side_by_side(net, vec![Server { node, home, process }]);
+
+        await_cause(&copies[0].process, "", DIFFER, "10.7.0.4:8300 and 10.7.0.1:8300 have the same node ID");
+        drop(originals);
+        await_end(&copies[0].process, DIFFER);
+    });
+}
+
+#[test]
+fn a_client_agent_of_the_copies_uses_no_original() {
+    in_own_network(|net| {
+        let [originals, mut copies] = side_by_side(net, three(net));
+
+        // Its original takes the free name.
+        copies.remove(2).process.crash();
+        let join = format!("/v1/agent/join/{}", copies[0].node.address());
+        wait_within(2 * WAIT_TIMEOUT, "gossip has the original", || {
+            originals[2].process.put(&join, "").send();
+            lists_server_at(&copies[0].process, &originals[2].node)
+        });
+
+        let node = net.node(9);
+        let home = home_on(&node, "c1", &copies[0].node);
+        let client = home.start_alone();
+        home.logged(r#"using only these: servers="s0,s1""#);
+        wait_until("it uses the copies", || has(&client, "copies"));
+
+        for server in [&originals[2], &copies[0]] {
+            await_cause(&server.process, "", DIFFER, "have the same node ID");
+        }
+    });
+}
