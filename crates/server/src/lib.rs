@@ -24,6 +24,7 @@ mod growth;
 mod history;
 pub mod import;
 mod leadership;
+mod mailbox;
 mod migration;
 mod monitoring;
 mod queue;
@@ -49,7 +50,6 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
 use acl::{Authorizer, DefaultPolicy};
@@ -198,7 +198,7 @@ impl Drop for LastHandle {
 /// The sending side of the replica thread's request queue.
 #[derive(Clone)]
 pub(crate) struct Inbox {
-    requests: Sender<Request>,
+    requests: mailbox::Sender,
     /// The total size of the queued requests.
     queued_bytes: Arc<AtomicUsize>,
 }
@@ -480,7 +480,7 @@ impl Server {
     fn start_watching(store: Box<dyn LogStore>, activity: disk::Activity, config: Config) -> Result<Self, Error> {
         let began = Instant::now();
         let raft_runtime = raft_runtime::RaftRuntime::start().map_err(|error| Error::CannotStart(error.to_string()))?;
-        let (requests, received) = std::sync::mpsc::channel();
+        let (requests, received) = mailbox::channel();
         let queued_bytes = Arc::new(AtomicUsize::new(0));
         let inbox = Inbox { requests, queued_bytes: Arc::clone(&queued_bytes) };
         let links = transport::Links::default();

@@ -5,9 +5,10 @@
 //! Not here: how many requests may wait (`Inbox`).
 
 use std::collections::VecDeque;
-use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
+use crate::mailbox::Receiver;
 use crate::{Request, Write};
 
 /// The maximum number of writes per turn, which bounds how long the rest of a batch can delay its first write.
@@ -30,7 +31,7 @@ impl Queue {
 
     /// Fills `batch` with the requests of the next turn, in order. Waits for the first one for at most `patience`.
     /// `false` if all senders are gone.
-    pub(crate) fn next(&mut self, requests: &Receiver<Request>, patience: Duration, batch: &mut Vec<Request>) -> bool {
+    pub(crate) fn next(&mut self, requests: &Receiver, patience: Duration, batch: &mut Vec<Request>) -> bool {
         let is_idle = self.writes.is_empty() || self.holds_writes;
         let patience = if is_idle { patience } else { Duration::ZERO };
         let mut next = match requests.recv_timeout(patience) {
@@ -64,19 +65,18 @@ impl Queue {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::mpsc;
     use std::time::Duration;
 
     use tokio::sync::oneshot;
 
     use super::{BATCH_MAX, Queue};
-    use crate::{Locks, Request, Write};
+    use crate::{Locks, Request, Write, mailbox};
 
     fn write(size: usize) -> Request {
         Request::Write(Write { data: vec![0; size], locks: Locks::None, answer: oneshot::channel().0 })
     }
 
-    fn kinds(queue: &mut Queue, requests: &mpsc::Receiver<Request>) -> (usize, usize, bool) {
+    fn kinds(queue: &mut Queue, requests: &mailbox::Receiver) -> (usize, usize, bool) {
         let mut batch = Vec::new();
         queue.next(requests, Duration::ZERO, &mut batch);
         let is_write = |request: &Request| matches!(request, Request::Write(_));
@@ -86,7 +86,7 @@ mod tests {
 
     #[test]
     fn peer_messages_take_priority_over_writes() {
-        let (sender, requests) = mpsc::channel();
+        let (sender, requests) = mailbox::channel();
         let mut queue = Queue::default();
         for _ in 0..3 * BATCH_MAX {
             sender.send(write(100)).unwrap();
@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn a_turn_takes_a_bounded_number_of_bytes() {
-        let (sender, requests) = mpsc::channel();
+        let (sender, requests) = mailbox::channel();
         for _ in 0..6 {
             sender.send(write(3 << 20)).unwrap();
         }
@@ -112,7 +112,7 @@ mod tests {
 
     #[test]
     fn held_writes_stay_while_peer_messages_pass() {
-        let (sender, requests) = mpsc::channel();
+        let (sender, requests) = mailbox::channel();
         sender.send(write(100)).unwrap();
         sender.send(Request::Unreachable { number: 1 }).unwrap();
 

@@ -4,7 +4,6 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::Receiver;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -17,6 +16,7 @@ use state::txn::{TxnError, TxnResponse};
 use state::{Index, Outcome, State, Topic, Touched};
 use tokio::sync::oneshot;
 
+use crate::mailbox::Receiver;
 use crate::monitoring::Saturation;
 use crate::queue::Queue;
 use crate::stall::StallDetector;
@@ -104,7 +104,7 @@ impl ReplicaLoop {
     }
 
     /// Runs until it is told to stop or all senders are gone.
-    pub(crate) fn run(mut self, requests: &Receiver<Request>) {
+    pub(crate) fn run(mut self, requests: &Receiver) {
         let (mut queue, mut batch) = (Queue::default(), Vec::new());
         let mut go_on = true;
         let mut saturation = Saturation::new("consul.raft.thread.main.saturation");

@@ -493,7 +493,7 @@ mod tests {
         // A port that was just free, so nothing listens on it.
         let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
         for address in [closed, String::new()] {
-            let (requests, received) = std::sync::mpsc::channel();
+            let (requests, received) = crate::mailbox::channel();
             let inbox = Inbox { requests, queued_bytes: Arc::new(AtomicUsize::new(2 * QUEUE_BYTES_MAX)) };
             let handle = tokio::runtime::Handle::current();
             let mut post = RaftSender::new(handle, &crate::tests::config(None), Default::default(), inbox);

@@ -20,7 +20,7 @@ struct Ends {
 
 impl Ends {
     async fn new() -> Self {
-        let inbox = Inbox { requests: std::sync::mpsc::channel().0, queued_bytes: Arc::default() };
+        let inbox = Inbox { requests: crate::mailbox::channel().0, queued_bytes: Arc::default() };
         let handle = tokio::runtime::Handle::current();
         let config = crate::tests::config(None);
         let sender = RaftSender::new(handle, &config, Default::default(), inbox);
