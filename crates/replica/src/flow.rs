@@ -3,6 +3,7 @@
 //! Invariants:
 //! - The entries under way exceed the peer's budget by at most one message.
 //! - Silence repeats no entries. An empty append follows them, and the response shows whether they have arrived.
+//! - A commit notice waits only while writes follow each other closely, and for at most [`NOTICE_DELAY_NS`].
 //! - Each peer gets the regular heartbeats. Further ones take a small share of a link that carries a transfer.
 //!
 //! Not here: raft and its messages (`replication.rs`).
@@ -31,6 +32,10 @@ pub(crate) const TRANSFER_BYTES: u64 = 16 << 10;
 const CHECK_TICKS_MAX: u64 = 10;
 /// An idle peer gets an empty append this often, so that the next write finds an open connection.
 const IDLE_TICKS: u64 = 40;
+/// If the next entries are sent within this time after a commit, they can carry its notice.
+const NOTICE_DELAY_NS: i64 = 1_000_000;
+/// The notice waits once this many in a row were followed by entries that soon.
+const CLOSE_WRITES_MIN: u32 = 8;
 /// The maximum number of unanswered rounds. Later ones share the next heartbeat.
 const ROUNDS_MAX: usize = 16;
 /// During a transfer, this many bytes of entries pay for one more heartbeat.
@@ -96,6 +101,14 @@ pub(crate) struct Flow {
     transfer_end: u64,
     /// The highest commit index that the peer can take from the appends so far.
     told_commit: u64,
+    /// Since when the peer has lacked a commit index, if no entries were sent after that.
+    news_since: Option<Moment>,
+    /// When the waiting commit notice is due.
+    notice_at: Option<Moment>,
+    /// How many commits in a row were soon followed by entries.
+    close_writes: u32,
+    /// The notice for an entry up to this index must not wait.
+    urgent_through: u64,
     appended_in: u64,
     /// Whether a probe was sent for this position.
     has_probed: bool,
@@ -154,6 +167,7 @@ impl Flow {
         let budget = BUDGET_MIN + self.growth;
         let entries = Append::Entries((budget / 4).min(APPEND_BYTES_MAX));
         let Position { mode, matched, next, .. } = self.position;
+        self.notice_at = None;
 
         match mode {
             Mode::Snapshot => None,
@@ -172,9 +186,23 @@ impl Flow {
                 if self.take_check() || is_idle {
                     return Some(Append::Empty);
                 }
-                has_news.then_some(Append::CommitNotice)
+                (has_news && self.is_notice_due()).then_some(Append::CommitNotice)
             }
         }
+    }
+
+    fn is_notice_due(&mut self) -> bool {
+        let since = *self.news_since.get_or_insert(self.now);
+        if self.now.since_ns(since) >= NOTICE_DELAY_NS || self.told_commit < self.urgent_through {
+            self.close_writes = 0;
+        }
+
+        self.notice_at = (self.close_writes >= CLOSE_WRITES_MIN).then(|| since.after_ns(NOTICE_DELAY_NS));
+        self.notice_at.is_none()
+    }
+
+    pub(crate) fn set_urgent_through(&mut self, index: u64) {
+        self.urgent_through = index;
     }
 
     /// Whether to check for a loss now. Checks queue up behind a large entry, so their pauses grow.
@@ -194,6 +222,11 @@ impl Flow {
         self.is_prompted = false;
         if bytes == 0 {
             return;
+        }
+
+        if let Some(since) = self.news_since.take() {
+            let is_close = self.now.since_ns(since) < NOTICE_DELAY_NS;
+            self.close_writes = if is_close { self.close_writes.saturating_add(1) } else { 0 };
         }
 
         self.batches.push_back(Batch { last, bytes, sent: self.now, sent_in: self.tick });
@@ -275,9 +308,10 @@ impl Flow {
         }
     }
 
-    /// When the waiting heartbeat may be sent without a tick or a response.
+    /// When a waiting heartbeat or commit notice may be sent without a tick or a response.
     pub(crate) fn deadline(&self) -> Option<Moment> {
-        self.rests_until.filter(|_| self.held.is_some() && self.position.votes)
+        let heartbeat = self.rests_until.filter(|_| self.held.is_some() && self.position.votes);
+        heartbeat.into_iter().chain(self.notice_at).min()
     }
 
     /// Whether a transfer is under way, and the peer has answered within this many ticks.

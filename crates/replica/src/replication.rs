@@ -102,9 +102,14 @@ impl Replica {
         for (_, progress) in raft.mut_prs().iter_mut() {
             progress.ins = Inflights::new(0);
         }
+
+        // A leader that hands over, or removes itself, sends no later notice.
+        let urgent_through = if raft.lead_transferee.is_some() { u64::MAX } else { raft.pending_conf_index };
         for (number, progress) in raft.prs().iter().filter(|(number, _)| **number != self.me) {
             let votes = raft.prs().conf().voters().contains(*number);
-            self.flows.peers.entry(*number).or_default().observe(position(progress, votes), now, self.ticks);
+            let flow = self.flows.peers.entry(*number).or_default();
+            flow.observe(position(progress, votes), now, self.ticks);
+            flow.set_urgent_through(urgent_through);
         }
     }
 

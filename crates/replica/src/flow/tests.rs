@@ -1,6 +1,8 @@
 //! The budget and the heartbeats of one flow.
 
-use super::{Append, BUDGET_MAX, BUDGET_MIN, Flow, HEARTBEAT_PRICE, LATE_NS, Mode, Position, ROUNDS_MAX};
+use super::{
+    Append, BUDGET_MAX, BUDGET_MIN, Flow, HEARTBEAT_PRICE, LATE_NS, Mode, NOTICE_DELAY_NS, Position, ROUNDS_MAX,
+};
 use crate::Moment;
 
 fn flow(mode: Mode, votes: bool) -> Flow {
@@ -91,4 +93,41 @@ fn reads_do_not_wait_for_a_tick_during_a_snapshot_on_a_fast_link() {
     flow.observe(flow.position, Moment(160), 0);
     assert_eq!(flow.take_heartbeat(), Some(100));
     assert_eq!(flow.deadline(), None);
+}
+
+/// Sends and commits 20 entries, each `pause_ns` after the last commit. Returns how many commit notices were due at once.
+fn prompt_notices(flow: &mut Flow, pause_ns: i64) -> usize {
+    let mut notices = 0;
+    for _ in 0..20 {
+        let index = flow.position.next;
+        flow.observe(flow.position, flow.now.after_ns(pause_ns), 0);
+        flow.appended(index, 100, index - 1);
+
+        flow.observe(Position { matched: index, ..flow.position }, flow.now, 0);
+        if flow.take_append(index, index) == Some(Append::CommitNotice) {
+            flow.appended(index, 0, index);
+            notices += 1;
+        }
+    }
+    notices
+}
+
+#[test]
+fn only_writes_in_close_succession_carry_the_commit_notice() {
+    let mut flow = flow(Mode::Replicate, true);
+    assert_eq!(prompt_notices(&mut flow, NOTICE_DELAY_NS), 20);
+    assert_eq!(prompt_notices(&mut flow, NOTICE_DELAY_NS / 2), 7);
+
+    let due = flow.now.after_ns(NOTICE_DELAY_NS);
+    assert_eq!(flow.deadline(), Some(due));
+    flow.observe(flow.position, due, 0);
+    assert_eq!(flow.take_append(40, 40), Some(Append::CommitNotice));
+    assert_eq!(flow.deadline(), None);
+}
+
+#[test]
+fn an_urgent_commit_notice_never_waits() {
+    let mut flow = flow(Mode::Replicate, true);
+    flow.set_urgent_through(20);
+    assert_eq!(prompt_notices(&mut flow, 1), 20);
 }
