@@ -9,16 +9,18 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::Figure;
-use super::deployment::{Deployment, MANAGER, instance, node};
+use super::deployment::{Admin, Deployment, MANAGER, instance, node};
 use super::rollout::Watcher;
 use crate::row::millis;
 
 const INSTANCES: usize = 5000;
-const FLAPS: u32 = 60;
+const FLAPS: usize = 60;
 /// After the instances are loaded, servers measure their state or take a snapshot.
 const AFTER_LOADING: Duration = Duration::from_secs(30);
 /// The time for the watchers' queries to reach the servers.
 const SETTLE: Duration = Duration::from_millis(100);
+
+type Waiting = JoinSet<Result<Watcher>>;
 
 pub(super) async fn run(binary: &Path) -> Result<Vec<Figure>> {
     let mut figures = Vec::new();
@@ -32,7 +34,8 @@ pub(super) async fn run(binary: &Path) -> Result<Vec<Figure>> {
     Ok(figures)
 }
 
-/// The CPU time and the bytes for each flap. What the servers use while they are idle for as long is subtracted.
+/// The median CPU time of a flap, less that of an equally long rest, and its bytes. A mean would depend on whether
+/// periodic work, such as a garbage collection, falls into a flap or into a rest.
 async fn measure(binary: &Path, agents: usize) -> Result<(Duration, f64)> {
     let deployment = Deployment::start(binary, agents).await?;
     let instances = (0..INSTANCES).flat_map(|at| instance("web", at, at, 0));
@@ -43,32 +46,48 @@ async fn measure(binary: &Path, agents: usize) -> Result<(Duration, f64)> {
     for agent in 0..agents {
         watchers.push(Watcher::open(deployment.http(agent), MANAGER.to_owned()).await?.follow().await?);
     }
+
     // These set up the watches.
-    let watchers = flap(&deployment, watchers, 2).await?;
+    let mut admin = deployment.admin().await?;
+    let mut waiting = follow(watchers).await;
+    for status in statuses().take(2) {
+        waiting = flap(&mut admin, waiting, status).await?;
+    }
 
     let bytes_before = deployment.client_received_bytes()?;
-    let cpu_before = deployment.server_cpu_time()?;
-    let began = Instant::now();
-    flap(&deployment, watchers, FLAPS).await?;
-    let cpu_after = deployment.server_cpu_time()?;
-    let bytes = deployment.client_received_bytes()? - bytes_before;
+    let mut costs = Vec::new();
+    for status in statuses().take(FLAPS) {
+        let cpu_before = deployment.server_cpu_time()?;
+        let began = Instant::now();
+        waiting = flap(&mut admin, waiting, status).await?;
+        let cpu_after = deployment.server_cpu_time()?;
 
-    sleep(began.elapsed()).await;
-    let idle = deployment.server_cpu_time()?.saturating_sub(cpu_after);
-    Ok((cpu_after.saturating_sub(cpu_before + idle) / FLAPS, bytes / f64::from(FLAPS)))
+        sleep(began.elapsed()).await;
+        let idle = deployment.server_cpu_time()? - cpu_after;
+        costs.push((cpu_after - cpu_before).saturating_sub(idle));
+    }
+
+    let bytes = deployment.client_received_bytes()? - bytes_before;
+    costs.sort();
+    Ok((costs[FLAPS / 2], bytes / FLAPS as f64))
 }
 
-async fn flap(deployment: &Deployment, mut watchers: Vec<Watcher>, times: u32) -> Result<Vec<Watcher>> {
-    let mut admin = deployment.admin().await?;
+fn statuses() -> impl Iterator<Item = &'static str> {
+    ["critical", "passing"].into_iter().cycle()
+}
+
+/// Returns when all watchers have the change, and wait for the next one.
+async fn flap(admin: &mut Admin, waiting: Waiting, status: &str) -> Result<Waiting> {
     let [_, mut check] = instance("web", 77, 77, 0);
+    check["Check"]["Check"]["Status"] = json!(status);
+    admin.apply([check]).await?;
 
-    for (_, status) in (0..times).zip(["critical", "passing"].iter().cycle()) {
-        let waiting: JoinSet<_> = watchers.into_iter().map(Watcher::follow).collect();
-        sleep(SETTLE).await;
+    let watchers = waiting.join_all().await.into_iter().collect::<Result<_>>()?;
+    Ok(follow(watchers).await)
+}
 
-        check["Check"]["Check"]["Status"] = json!(status);
-        admin.apply([check.clone()]).await?;
-        watchers = waiting.join_all().await.into_iter().collect::<Result<_>>()?;
-    }
-    Ok(watchers)
+async fn follow(watchers: Vec<Watcher>) -> Waiting {
+    let waiting = watchers.into_iter().map(Watcher::follow).collect();
+    sleep(SETTLE).await;
+    waiting
 }
