@@ -47,7 +47,7 @@ const USAGE: &str = "Usage: cargo xtask <command>
   tools                     builds the tests, and installs the programs that they need; as root, also Debian packages
   lint                      format, Clippy, types and lints of Python, the workflows, and the dependencies
   fix                       formats, and applies what clippy can fix by itself
-  package [binary]          builds a tarball, a Debian package and a container image into target/packages
+  package [binary]          builds a tarball, a Debian package, a container image and a wheel into target/packages
   package --for <system> [binary]
                             the archive for linux_arm64 (with its package), windows_amd64, darwin_arm64 or darwin_amd64
   release [binary]          builds the packages, tests their binary and its upgrade, and writes them to target/publish
