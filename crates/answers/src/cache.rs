@@ -127,14 +127,21 @@ impl Cache {
 }
 
 impl Answers {
+    /// Returns the cached answer, whatever the token's permissions are now. Its entry lasts longer.
+    pub(crate) fn read_entry(&mut self, key: &Digest) -> Option<Found> {
+        let known = self.cache.all.get_mut(key)?;
+        known.read_at = self.now.time;
+
+        // The answer for an outage must stay as long as this one.
+        self.store.get(&known.question.key);
+        self.store.get(key)?.kept.as_ref().map(|kept| kept.found.clone())
+    }
+
     /// Returns the cached answer. Adds its entry if that is missing, or was made with other permissions.
     pub(crate) fn subscribe(&mut self, question: &Arc<Question>, caching: &Caching) -> Option<Found> {
         let key = caching.key;
-        if let Some(known) = self.cache.all.get_mut(&key).filter(|known| known.caching.rights == caching.rights) {
-            known.read_at = self.now.time;
-            // The answer for an outage must stay as long as this one.
-            self.store.get(&question.key);
-            return self.store.get(&key)?.kept.as_ref().map(|kept| kept.found.clone());
+        if self.cache.all.peek(&key).is_some_and(|known| known.caching.rights == caching.rights) {
+            return self.read_entry(&key);
         }
 
         self.remove_entry(key);

@@ -203,16 +203,13 @@ impl Answers {
     fn ask_cache(&mut self, reader: &mut Reader, caching: &Caching, has_failed: bool) -> Option<Step> {
         // After an outage, the cache may need some seconds to find the servers again.
         let is_outdated = if caching.is_followed() { self.corrects() } else { self.is_down() };
-        let takes_memory = reader.read.takes_memory();
-        if caching.rights.is_none() || takes_memory && is_outdated {
+        if caching.rights.is_none() || reader.read.takes_memory() && is_outdated {
             return None;
         }
 
         let found = self.subscribe(&reader.read.question, caching);
         let age = self.cache.age(&caching.key, self.now.time);
-        let is_lost = has_failed || caching.is_followed() && age.is_some();
         match found {
-            Some(found) if found.response.is_empty && takes_memory && is_lost => return None,
             Some(found) if caching.is_followed() && found.meta.index <= reader.awaited => {
                 self.timers.set(Timer::Reader(reader.id), reader.deadline);
             }

@@ -1,6 +1,7 @@
 //! The steps of a read whose answer is from memory or is corrected.
 //!
-//! Invariants: an answer from memory is never empty, and never older than the one that the client has.
+//! Invariants: an answer from memory is never empty, and never older than the one that the client has. Only `?cached`
+//! repeats an empty answer, if a server has given it to the same query.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use super::{Basis, Job, Shown, View};
 use crate::calls::Owner;
 use crate::file::Urgency;
 use crate::reader::{Event, PATIENCE, Reader, Step};
-use crate::{Answers, Digest, Effect, Question, Read, Refusal};
+use crate::{Answer, Answers, Digest, Effect, Origin, Question, Read, Refusal};
 
 /// Servers without a leader may have newer answers. They are asked this often for a name that is read.
 const INQUIRY_INTERVAL: Duration = Duration::from_secs(10);
@@ -30,7 +31,11 @@ impl Answers {
     /// `None` if the read goes to the servers.
     pub(crate) fn begin_in_outage(&mut self, reader: &mut Reader) -> Option<Step> {
         let reach = self.outage.reach;
-        let basis = (self.is_down() || reach == Reach::Starting).then(|| self.recall(&reader.read))??;
+        let Some(basis) = (self.is_down() || reach == Reach::Starting).then(|| self.recall(&reader.read))? else {
+            let answer = (reach == Reach::Lost).then(|| self.cached_nothing(&reader.read))??;
+            let waits = answer.found.meta.index == reader.read.min_index && self.now.time < reader.deadline;
+            return Some(if waits { self.watch(reader, None, Some(reader.deadline)) } else { Poll::Ready(Ok(answer)) });
+        };
 
         let until =
             if let Reach::Leaderless(since) = reach { self.inquire(&reader.read.question, since) } else { None };
@@ -134,13 +139,25 @@ impl Answers {
             return self.ask(reader, Index(0));
         }
         if self.now.time >= reader.deadline || !self.is_down() {
-            return Poll::Ready(Err(Refusal::CannotKnow));
+            return Poll::Ready(self.cached_nothing(&reader.read).ok_or(Refusal::CannotKnow));
         }
 
         // After an error, consul-template pauses for up to a minute, and would miss the return of an instance.
         reader.has_failed = false;
         reader.patient_until = None;
         self.watch(reader, nodes, Some(reader.deadline))
+    }
+
+    /// The empty answer that a server has given to this `?cached` read, unless the agent has shown an instance since.
+    /// It reveals nothing, so it needs no permissions.
+    fn cached_nothing(&mut self, read: &Read) -> Option<Answer> {
+        let caching = read.caching.as_ref()?;
+        let has_shown = self.store.peek(&read.question.key).is_some_and(|entry| entry.shown.is_some());
+        let found = self.read_entry(&caching.key)?;
+
+        let age = self.cache.age(&caching.key, self.now.time).unwrap_or_default();
+        let is_usable = caching.accepts(age, true) && found.meta.index >= read.min_index && !has_shown;
+        (found.response.is_empty && is_usable).then_some(Answer { found, origin: Origin::Cache(age) })
     }
 
     fn await_view(&mut self, reader: &mut Reader, basis: Box<Basis>) -> Step {

@@ -217,6 +217,25 @@ fn next(agent: &Agent, path: &str, known: &Answer) -> Answer {
 }
 
 #[test]
+fn a_cached_read_repeats_the_servers_empty_answer() {
+    let servers = lone_server("");
+    let ((_home, asker), [_host]) = asker_and_hosts(&servers);
+    let paths = ["health/service/none?cached", "health/service/web?cached&tag=canary", "catalog/service/none?cached"];
+    let indexes = paths.map(|path| asker.get(format!("/v1/{path}")).status(200).index());
+
+    let _homes = kill(servers);
+    await_instances(&asker, "1");
+    asker.get("/v1/health/service/none?stale").status(500);
+
+    for (path, index) in paths.iter().zip(indexes) {
+        for blocking in [String::new(), format!("&index={index}&wait=200ms")] {
+            let answer = asker.get(format!("/v1/{path}{blocking}")).status(200);
+            assert_eq!((answer.json(), answer.index()), (json!([]), index), "{path}{blocking}");
+        }
+    }
+}
+
+#[test]
 fn a_watcher_misses_no_change_during_or_after_an_outage() {
     let servers = lone_server("");
     let ((_home, asker), [one, two]) = asker_and_hosts(&servers);
