@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import subprocess
 import sys
 import tempfile
@@ -40,7 +41,10 @@ def binary() -> Path:
 
 @contextmanager
 def dev_agent(*flags: str, timeout: float = 60) -> Iterator[Agent]:
-    """Runs `curule agent -dev` on free ports, with these further flags. The agent keeps no data."""
+    """Runs `curule agent -dev` on free ports, with these further flags. The agent keeps no data.
+
+    Meanwhile, CONSUL_HTTP_ADDR names this agent, and no other CONSUL_* variable is set.
+    """
     with ExitStack() as stack:
         log_file = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="curule-"))) / "agent.log"
         log = stack.enter_context(log_file.open("wb"))
@@ -63,7 +67,28 @@ def dev_agent(*flags: str, timeout: float = 60) -> Iterator[Agent]:
             stack.callback(stack.enter_context(subprocess.Popen(guard, stdin=subprocess.PIPE)).kill)
 
         told = json.loads(line)
-        yield Agent(told["host"], told["port"], told["dns_port"], told["url"], log_file)
+        agent = Agent(told["host"], told["port"], told["dns_port"], told["url"], log_file)
+        stack.callback(_set_variables, _set_variables(_variables_for(agent)))
+        yield agent
+
+
+def _variables_for(agent: Agent) -> dict[str, str | None]:
+    """python-consul prefers the environment to its arguments, so a test could otherwise write to a real cluster."""
+    variables: dict[str, str | None] = {name: None for name in os.environ if name.startswith("CONSUL_")}
+    direct = os.environ.get("no_proxy") or os.environ.get("NO_PROXY")  # noqa: SIM112
+
+    if agent.url:
+        variables["CONSUL_HTTP_ADDR"] = agent.url.removeprefix("http://")
+    if agent.url and direct != "*":
+        variables["no_proxy"] = f"{direct},{agent.host}" if direct else agent.host
+    return variables
+
+
+def _set_variables(variables: dict[str, str | None]) -> dict[str, str | None]:
+    """None removes a variable. Returns the former values."""
+    former = {name: os.environ.pop(name, None) for name in variables}
+    os.environ.update({name: value for name, value in variables.items() if value is not None})
+    return former
 
 
 def _first_line(process: subprocess.Popen[bytes], timeout: float) -> bytes:

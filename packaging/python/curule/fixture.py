@@ -8,12 +8,8 @@ from curule import Agent, dev_agent
 
 
 @pytest.fixture
-def curule(monkeypatch: pytest.MonkeyPatch) -> Iterator[Agent]:
-    """A new, empty agent for this test, with `host`, `port` and `dns_port`."""
+def curule(request: pytest.FixtureRequest) -> Iterator[Agent]:
+    """A new, empty agent for this test, with `host`, `port` and `dns_port`. If the test fails, pytest shows its log."""
     with dev_agent() as agent:
-        # python-consul prefers these to its arguments, so a test could otherwise write to a real cluster.
-        monkeypatch.setenv("CONSUL_HTTP_ADDR", f"{agent.host}:{agent.port}")
-        for name in ("CONSUL_HTTP_SSL", "CONSUL_HTTP_TOKEN", "CONSUL_HTTP_TOKEN_FILE"):
-            monkeypatch.delenv(name, raising=False)
-
         yield agent
+        request.node.add_report_section("teardown", "agent log", agent.log_file.read_text(errors="replace"))

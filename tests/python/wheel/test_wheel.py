@@ -56,6 +56,24 @@ class Wheel(unittest.TestCase):
         )
         self.assertIn("4 passed", done.stdout, done.stderr)
 
+    def test_each_agent_replaces_the_users_variables_while_it_runs(self):
+        program = """
+import curule, os, urllib.request
+show = lambda: print(sorted(item for item in os.environ.items() if item[0].startswith("CONSUL_")))
+with curule.dev_agent() as agent:
+    assert os.environ.pop("CONSUL_HTTP_ADDR") == f"{agent.host}:{agent.port}"
+    urllib.request.urlopen(agent.url + "/v1/status/leader")
+    show()
+show()
+"""
+        own = {"CONSUL_HTTP_ADDR": "127.0.0.1:1", "CONSUL_NAMESPACE": "a"}
+        done = self.run_python("-c", program, http_proxy="http://127.0.0.1:1", **own)
+        self.assertEqual(done.stdout, f"[]\n{sorted(own.items())}\n", done.stderr)
+
+    def test_a_failed_test_shows_the_log(self):
+        (self.home / "test_fails.py").write_text("def test_it(curule): assert False")
+        self.assertIn("agent running", self.run_python("-m", "pytest", "test_fails.py").stdout)
+
     def test_a_failed_start_shows_the_log(self):
         done = self.run_python("-c", "import curule\nwith curule.dev_agent('-datacenter=a b'): pass")
         self.assertRegex(done.stderr, r"(?s)StartError.*==> .*datacenter")
