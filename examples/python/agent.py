@@ -13,6 +13,8 @@ def location() -> tuple[str, str, int]:
     if "://" in given:
         scheme, given = given.split("://", 1)
     host, _, port = given.rstrip("/").rpartition(":")
+    if not port.isdigit():
+        return scheme, given.rstrip("/"), 443 if scheme == "https" else 80
     return scheme, host, int(port)
 
 

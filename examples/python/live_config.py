@@ -28,7 +28,8 @@ def settings(client: Any, prefix: str) -> Iterator[dict[str, str]]:
             time.sleep(1)
             continue
 
-        current = {entry["Key"].removeprefix(prefix): (entry["Value"] or b"").decode() for entry in entries or []}
+        values = {entry["Key"].removeprefix(prefix): entry["Value"] or b"" for entry in entries or []}
+        current = {key: value.decode(errors="replace") for key, value in values.items()}
         if current != known:
             known = current
             yield current

@@ -4,6 +4,7 @@
 lock.py service/worker/leader
 """
 
+import signal
 import sys
 import threading
 from collections.abc import Iterator
@@ -56,6 +57,9 @@ def keep(client: Any, key: str, session: str, lost: threading.Event) -> None:
 
 
 if __name__ == "__main__":
+    # Otherwise SIGTERM would end the program without releasing the lock.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+
     with holding(agent.client(), sys.argv[1]) as lock_lost:
         while not lock_lost.wait(1):
             print("working", flush=True)
