@@ -181,6 +181,11 @@ impl Addresses {
         }
     }
 
+    /// Whether this server has returned, and copies serve in its cluster's place. Only the copies have moved.
+    pub(crate) fn is_displaced(&self) -> bool {
+        self.twins.is_some() && self.former.is_none()
+    }
+
     fn note_original(&mut self, me: u64, configuration: &Configuration, now: Moment) {
         let is_elsewhere = |(number, address): &(u64, String)| {
             *number != me && configuration.peers.get(number).is_some_and(|peer| peer.address != *address)

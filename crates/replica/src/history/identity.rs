@@ -42,7 +42,8 @@ impl Configuration {
         if self.voters() == 1 { self.id_with_voters() } else { self.cluster }
     }
 
-    /// Copies that count as moved have the ID and the voters of their originals.
+    /// Copies that count as moved have the ID and the voters of their originals. They keep that ID, because client
+    /// agents would follow it to the originals, whose data may be days older.
     fn id_with_addresses(&self) -> u64 {
         self.peers.values().filter(|peer| peer.voter).fold(self.cluster, |id, peer| mix(id ^ number_of(&peer.address)))
     }
@@ -78,7 +79,7 @@ impl Replica {
             Side::Out
         } else if self.repair.is_some() || !own.votes(self.me) {
             Side::Unknown
-        } else if self.serving_twins().is_some() {
+        } else if self.addresses.is_displaced() {
             Side::Of(own.id_with_addresses())
         } else {
             Side::Of(if is_outgrown { own.id_with_voters() } else { own.history_id() })

@@ -1,5 +1,7 @@
 //! Copies of all servers start while their originals are off, and so count as moved. Then the originals return.
 
+use std::fs;
+
 use conformance::Agent;
 
 use crate::faults::discarding::{await_cause, await_end};
@@ -18,7 +20,7 @@ fn home_on(node: &Node, name: &str, seed: &Node) -> Home {
 }
 
 /// Returns the originals and the copies. Only the copies have the key `copies`.
-fn side_by_side(net: &Net, originals: Vec<Server>) -> [Vec<Server>; 2] {
+fn side_by_side(net: &Net, originals: Vec<Server>, clients: &[&Agent]) -> [Vec<Server>; 2] {
     assert!(writes(&originals[0].process, "both"));
     let stop = |Server { node, home, process }| {
         process.crash();
@@ -43,6 +45,8 @@ fn side_by_side(net: &Net, originals: Vec<Server>) -> [Vec<Server>; 2] {
         copies.iter().all(is_listed)
     });
 
+    wait_until("client agents follow", || clients.iter().all(|client| has(client, "copies")));
+
     let originals: Vec<Server> = originals.into_iter().map(start).collect();
     wait_until("the originals serve", || writes(&originals[0].process, "originals"));
     [originals, copies]
@@ -54,14 +58,25 @@ fn lists_server_at(client: &Agent, node: &Node) -> bool {
 }
 
 #[test]
-fn doctor_reports_the_original_of_a_sole_voter_until_it_stops() {
+fn the_returned_original_of_a_sole_voter_is_reported_and_takes_no_client_agent() {
     in_own_network(|net| {
         let node = net.node(1);
         let home = home_on(&node, "s0", &node).flag("-server").flag("-bootstrap-expect=1");
         let process = home.start();
-        let [originals, copies] = side_by_side(net, vec![Server { node, home, process }]);
+
+        let client_node = net.node(9);
+        let client_home = home_on(&client_node, "c1", &node);
+        let client = client_home.start_alone();
+        let saved = home.data_dir().join("serf/local.snapshot");
+        wait_until("the disk names the client", || fs::read_to_string(&saved).is_ok_and(|text| text.contains("c1")));
+
+        let [originals, copies] = side_by_side(net, vec![Server { node, home, process }], &[&client]);
 
         await_cause(&copies[0].process, "", DIFFER, "10.7.0.4:8300 and 10.7.0.1:8300 have the same node ID");
+        originals[0].process.put(format!("/v1/agent/join/{}", client_node.address()), "").send();
+        await_cause(&client, "", DIFFER, "have the same node ID");
+        assert!(has(&client, "copies"));
+
         drop(originals);
         await_end(&copies[0].process, DIFFER);
     });
@@ -70,7 +85,7 @@ fn doctor_reports_the_original_of_a_sole_voter_until_it_stops() {
 #[test]
 fn a_client_agent_of_the_copies_uses_no_original() {
     in_own_network(|net| {
-        let [originals, mut copies] = side_by_side(net, three(net));
+        let [originals, mut copies] = side_by_side(net, three(net), &[]);
 
         // Its original takes the free name.
         copies.remove(2).process.crash();
