@@ -182,7 +182,10 @@ impl Subscription {
             let new = news(name, held);
             if let Some(new) = new {
                 *held = Held::Sent(Encoded::clone(new));
+            } else if kind == Kind::Cluster && matches!(held, Held::Unknown) && !offered.contains_key(name) {
+                *held = former_cluster(name).map_or(Held::Nothing, Held::Sent);
             }
+
             match held {
                 Held::Sent(sent) if kind.is_listed() || new.is_some() => resources.push(sent.bytes.clone()),
                 Held::Unknown if kind.is_listed() => *held = Held::Nothing,
@@ -191,6 +194,12 @@ impl Subscription {
         }
         Some(resources)
     }
+}
+
+/// A cluster that has left the plan while the client was not connected. Calls on the old routes still use it.
+fn former_cluster(name: &str) -> Option<Encoded> {
+    let bytes = proto::encode(Kind::Cluster.message(), &crate::plan::plain_cluster(name).to_string()).ok()?;
+    Some(Encoded { version: 0, bytes: bytes.into(), is_placeholder: true })
 }
 
 #[cfg(test)]
@@ -255,6 +264,16 @@ mod tests {
             stream.handle(request(Kind::Listener, "ab", "1")).unwrap();
             assert_eq!(sent(&mut stream, &["a1", "b1"]).unwrap(), "a1b1");
         }
+    }
+
+    #[test]
+    fn a_resumed_stream_keeps_a_cluster_that_has_left_the_plan() {
+        let mut stream = Stream::default();
+        stream.handle(DiscoveryRequest { version_info: "7".into(), ..request(Kind::Cluster, "ab", "") }).unwrap();
+
+        let response = stream.poll(&[offer("b1")]).unwrap();
+        let clusters: Vec<_> = response.resources.into_iter().map(|resource| resource.value).collect();
+        assert_eq!(clusters, [former_cluster("a").unwrap().bytes, "b1".into()]);
     }
 
     #[test]

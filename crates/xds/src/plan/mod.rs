@@ -38,6 +38,7 @@ use state::config_entry::{Body, Mesh};
 
 use self::extension::Extensions;
 use self::options::Options;
+pub(crate) use self::proxyless::plain_cluster;
 use self::reader::Reader;
 use crate::access_log::access_log;
 use crate::input::{Content, Input, Readings};

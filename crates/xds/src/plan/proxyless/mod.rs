@@ -239,6 +239,10 @@ fn inputs_of(service: &str, datacenter: &str) -> [Input; 2] {
     })
 }
 
+pub(crate) fn plain_cluster(name: &str) -> Value {
+    cluster(name, None)
+}
+
 fn cluster(name: &str, balancer: Option<&LoadBalancer>) -> Value {
     let mut cluster = json!({
         "name": name,
