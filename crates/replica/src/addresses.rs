@@ -23,7 +23,7 @@ const HEARD_NS: i64 = 3_000_000_000;
 const FORGOTTEN_NS: i64 = 15_000_000_000;
 /// A single copy stays silent for this long after its original has stopped, which may only restart. Gossip waits as long.
 const COPY_SILENCE_NS: i64 = 30_000_000_000;
-/// A server that has moved looks for its original at this interval, for a day. The old machine may only be off.
+/// A server that has moved looks for its original at this interval, for a day after its start. The old machine may only be off.
 const WATCH_INTERVAL_NS: i64 = 5_000_000_000;
 const WATCH_NS: i64 = 24 * 3600 * 1_000_000_000;
 const SENDERS_MAX: usize = 4 * PEERS_MAX;
@@ -61,19 +61,16 @@ pub(crate) struct Addresses {
     original_seen: Option<Moment>,
     /// Other members were copied too. Such copies are meant as another cluster, and replace no original.
     has_fellow_copies: bool,
-    former: Option<FormerAddress>,
-    /// Two processes with the ID of another member have each had a leader, at that time.
-    twins: Option<([String; 2], Moment)>,
+    next_watch: Moment,
+    twins: Option<Twins>,
 }
 
-/// Where this server was before it moved. If it runs on a copy of the disk, its original may return there.
+/// Two processes with the ID of one member, which have each had a leader.
 #[derive(Debug)]
-struct FormerAddress {
-    address: String,
-    until: Moment,
-    next_search: Moment,
-    /// The original has a leader, although this server has one too.
-    serves: bool,
+struct Twins {
+    number: u64,
+    addresses: [String; 2],
+    seen_at: Moment,
 }
 
 #[derive(Debug)]
@@ -177,13 +174,16 @@ impl Addresses {
         if let Some(one) = addresses.next()
             && let Some(other) = addresses.find(|other| *other != one)
         {
-            self.twins = Some(([one.clone(), other.clone()], now));
+            self.twins = Some(Twins { number, addresses: [one.clone(), other.clone()], seen_at: now });
         }
     }
 
-    /// Whether this server has returned, and copies serve in its cluster's place. Only the copies have moved.
-    pub(crate) fn is_displaced(&self) -> bool {
-        self.twins.is_some() && self.former.is_none()
+    /// Whether copies serve in this history's place. Only their configuration has the move from one twin to the other.
+    pub(crate) fn is_displaced(&self, configuration: &Configuration) -> bool {
+        self.twins.as_ref().is_some_and(|Twins { number, addresses, .. }| {
+            let has_moved = configuration.moved_from.get(number).is_some_and(|from| addresses.contains(from));
+            !has_moved && !self.moves.contains_key(number)
+        })
     }
 
     fn note_original(&mut self, me: u64, configuration: &Configuration, now: Moment) {
@@ -201,22 +201,6 @@ impl Addresses {
 
     fn is_copy(&self) -> bool {
         self.original_seen.is_some()
-    }
-
-    fn note_own_move(&mut self, from: &str, now: Moment) {
-        if self.former.as_ref().is_none_or(|former| former.address != from) {
-            let until = now.after_ns(WATCH_NS);
-            self.former = Some(FormerAddress { address: from.to_owned(), until, next_search: now, serves: false });
-        }
-    }
-
-    /// The former address, if it is time to look there again.
-    fn due_former_address(&mut self, now: Moment) -> Option<String> {
-        self.former.take_if(|former| former.until < now && !former.serves);
-        let former = self.former.as_mut().filter(|former| former.next_search <= now)?;
-
-        former.next_search = now.after_ns(WATCH_INTERVAL_NS);
-        Some(former.address.clone())
     }
 }
 
@@ -283,31 +267,30 @@ impl Replica {
         };
         addresses.moves.retain(is_configured);
         addresses.senders.retain(|_, (_, heard_at)| now.since_ns(*heard_at) < FORGOTTEN_NS);
-        addresses.twins.take_if(|(_, seen)| now.since_ns(*seen) > FORGOTTEN_NS);
+        addresses.twins.take_if(|twins| now.since_ns(twins.seen_at) > FORGOTTEN_NS);
         addresses.forget_silent_original(now);
         searches
     }
 
     /// A copy cannot tell itself from a server that has moved, unless the original still answers.
     fn search_for_original(&mut self, now: Moment) -> Option<Search> {
-        let configured = &self.node.store().configuration.peers.get(&self.me)?.address;
-        let has_moved = *configured != self.settings.address;
-        if has_moved {
-            self.addresses.note_own_move(configured, now);
+        let own = &self.node.store().configuration;
+        let configured = &own.peers.get(&self.me)?.address;
+        let search = |address: &String| Some(Search { number: self.me, addresses: vec![address.clone()] });
+        if *configured != self.settings.address {
+            return search(configured).filter(|_| self.leader().is_none());
         }
 
-        let may_be_copy = has_moved && self.leader().is_none();
-        let address = if may_be_copy { configured.clone() } else { self.addresses.due_former_address(now)? };
-        Some(Search { number: self.me, addresses: vec![address] })
+        let is_watching = now.since_ns(self.started) < WATCH_NS || self.addresses.twins.is_some();
+        let former = own.moved_from.get(&self.me).filter(|_| is_watching && self.addresses.next_watch <= now)?;
+        self.addresses.next_watch = now.after_ns(WATCH_INTERVAL_NS);
+        search(former)
     }
 
     /// The addresses of a server and its copy, if both have a leader. The copies have started while the originals were off.
     #[must_use]
-    pub fn serving_twins(&self) -> Option<[&String; 2]> {
-        let former = self.addresses.former.as_ref().filter(|former| former.serves);
-        let own = former.map(|former| [&self.settings.address, &former.address]);
-
-        own.or_else(|| self.addresses.twins.as_ref().map(|(addresses, _)| addresses.each_ref()))
+    pub fn serving_twins(&self) -> Option<&[String; 2]> {
+        self.addresses.twins.as_ref().map(|twins| &twins.addresses)
     }
 
     /// Takes what has answered at each address of a search.
@@ -329,17 +312,18 @@ impl Replica {
             number_of(&it.id) == self.me && it.cluster == own.cluster && it.address != self.settings.address
         });
         let original = original.filter(|it| it.is_current || self.addresses.is_copy());
-
+        let Some(original) = original else { return Ok(()) };
         let has_leader = self.leader().is_some();
-        if let Some(former) = &mut self.addresses.former {
-            former.serves = has_leader && original.is_some();
-        }
 
         // A move that the configuration has is final. An election must not turn the server into a copy.
-        let is_unconfirmed = own.peers.get(&self.me).is_some_and(|peer| peer.address != self.settings.address);
-        let Some(original) = original.filter(|_| is_unconfirmed && !has_leader && !own.is_sole_voter(self.me)) else {
+        if own.peers.get(&self.me).is_none_or(|peer| peer.address == self.settings.address) {
+            let addresses = [self.settings.address.clone(), original.address.clone()];
+            self.addresses.twins = has_leader.then_some(Twins { number: self.me, addresses, seen_at: now });
             return Ok(());
-        };
+        }
+        if has_leader || own.is_sole_voter(self.me) {
+            return Ok(());
+        }
 
         self.addresses.note_original(self.me, own, now);
         self.meet_original(&original.address, now)

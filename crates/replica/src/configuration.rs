@@ -67,6 +67,10 @@ pub struct Configuration {
     /// The servers that the operator has removed. The leader adds one again only after it has restarted.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub dismissed: BTreeSet<u64>,
+    /// Where each server was before its last move. If it runs on a copied disk, its original may return there. Older
+    /// releases drop it.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub moved_from: BTreeMap<u64, String>,
 }
 
 fn is_zero(number: &u64) -> bool {
@@ -136,6 +140,8 @@ impl Configuration {
         let configuration: Configuration = msgpack::from_slice(bytes).ok()?;
         let fits = configuration.peers.len() <= PEERS_MAX
             && configuration.dismissed.len() <= PEERS_MAX
+            && configuration.moved_from.len() <= PEERS_MAX
+            && configuration.moved_from.values().all(|address| address.len() <= TEXT_MAX)
             && configuration.lineage.is_sound()
             && configuration.memory.is_sound()
             && configuration.recovery.as_ref().is_none_or(Recovery::is_sound)
@@ -146,12 +152,15 @@ impl Configuration {
     /// Applies a committed change.
     pub(crate) fn apply(&mut self, index: u64, change: &Change) {
         let number = number_of(change.id());
+        let before = self.peers.remove(&number);
         self.index = index;
-        self.peers.remove(&number);
         self.dismissed.remove(&number);
 
         match change {
-            Change::Put(peer) => drop(self.peers.insert(number, peer.clone())),
+            Change::Put(peer) => {
+                self.moved_from.extend(before.filter(|it| it.address != peer.address).map(|it| (number, it.address)));
+                self.peers.insert(number, peer.clone());
+            }
             Change::Remove(_) => {}
             Change::Dismiss(_) => {
                 if self.dismissed.len() == PEERS_MAX {
@@ -160,6 +169,7 @@ impl Configuration {
                 self.dismissed.insert(number);
             }
         }
+        self.moved_from.retain(|number, _| self.peers.contains_key(number));
     }
 }
 

@@ -79,6 +79,7 @@ impl Configuration {
         let memory = self.memory.recovered(&peers);
         let mut next = Configuration { index, peers, attempt: 0, memory, dismissed: BTreeSet::new(), ..self.clone() };
         next.lineage.truncate(index);
+        next.moved_from.clear();
 
         let mut recovery = self.recovery.clone().unwrap_or_default();
         let leaves_out = self.peers.keys().any(|number| !next.peers.contains_key(number));

@@ -79,7 +79,7 @@ impl Replica {
             Side::Out
         } else if self.repair.is_some() || !own.votes(self.me) {
             Side::Unknown
-        } else if self.addresses.is_displaced() {
+        } else if self.addresses.is_displaced(own) {
             Side::Of(own.id_with_addresses())
         } else {
             Side::Of(if is_outgrown { own.id_with_voters() } else { own.history_id() })

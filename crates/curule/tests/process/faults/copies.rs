@@ -2,22 +2,16 @@
 
 use std::fs;
 
-use conformance::Agent;
+use conformance::{Agent, Value};
 
 use crate::faults::discarding::{await_cause, await_end};
 use crate::faults::repairs::copy;
-use crate::faults::upkeep::{Server, has, three, voters, writes};
-use crate::fixture::FAST;
+use crate::faults::upkeep::{Server, has, home_on, three, voters, writes};
+use crate::fixture::this;
 use crate::harness::{Home, WAIT_TIMEOUT, wait_until, wait_within};
 use crate::netns::{Net, Node, in_own_network};
 
 const DIFFER: &str = "histories_differ";
-
-fn home_on(node: &Node, name: &str, seed: &Node) -> Home {
-    let home = Home::bare().config(FAST).flag(format!("-node={name}")).flag(format!("-retry-join={}", seed.address()));
-    let data = format!("-data-dir={}", home.data_dir().display());
-    node.houses(home.flag(data).flag("-retry-interval=1s"))
-}
 
 /// Returns the originals and the copies. Only the copies have the key `copies`.
 fn side_by_side(net: &Net, originals: Vec<Server>, clients: &[&Agent]) -> [Vec<Server>; 2] {
@@ -30,7 +24,7 @@ fn side_by_side(net: &Net, originals: Vec<Server>, clients: &[&Agent]) -> [Vec<S
 
     let nodes: Vec<Node> = (4..).take(originals.len()).map(|number| net.node(number)).collect();
     let copy_of = |(at, (_, original)): (usize, &(Node, Home))| {
-        let home = home_on(&nodes[at], &format!("s{at}"), &nodes[0]).flag("-server");
+        let home = home_on(&nodes[at], &format!("s{at}"), &[&nodes[0]]).flag("-server");
         copy(&original.data_dir().join("."), &home.data_dir());
         home
     };
@@ -52,6 +46,21 @@ fn side_by_side(net: &Net, originals: Vec<Server>, clients: &[&Agent]) -> [Vec<S
     [originals, copies]
 }
 
+fn restarted(servers: Vec<Server>) -> Vec<Server> {
+    let restart = |Server { node, home, process }| {
+        process.crash();
+        Server { process: home.start_alone(), node, home }
+    };
+
+    let servers: Vec<Server> = servers.into_iter().map(restart).collect();
+    wait_until("they serve again", || writes(&servers[0].process, "restarted"));
+    servers
+}
+
+fn history_of(server: &Server) -> Value {
+    this(&server.process)["Member"]["Tags"]["curule_side"].take()
+}
+
 fn lists_server_at(client: &Agent, node: &Node) -> bool {
     let members = client.get("/v1/agent/members").json();
     members.as_array().into_iter().flatten().any(|it| it["Addr"] == node.address().to_string() && it["Status"] == 1)
@@ -61,16 +70,17 @@ fn lists_server_at(client: &Agent, node: &Node) -> bool {
 fn the_returned_original_of_a_sole_voter_is_reported_and_takes_no_client_agent() {
     in_own_network(|net| {
         let node = net.node(1);
-        let home = home_on(&node, "s0", &node).flag("-server").flag("-bootstrap-expect=1");
+        let home = home_on(&node, "s0", &[&node]).flag("-server").flag("-bootstrap-expect=1");
         let process = home.start();
 
         let client_node = net.node(9);
-        let client_home = home_on(&client_node, "c1", &node);
+        let client_home = home_on(&client_node, "c1", &[&node]);
         let client = client_home.start_alone();
         let saved = home.data_dir().join("serf/local.snapshot");
         wait_until("the disk names the client", || fs::read_to_string(&saved).is_ok_and(|text| text.contains("c1")));
 
         let [originals, copies] = side_by_side(net, vec![Server { node, home, process }], &[&client]);
+        let copies = restarted(copies);
 
         await_cause(&copies[0].process, "", DIFFER, "10.7.0.4:8300 and 10.7.0.1:8300 have the same node ID");
         originals[0].process.put(format!("/v1/agent/join/{}", client_node.address()), "").send();
@@ -85,7 +95,12 @@ fn the_returned_original_of_a_sole_voter_is_reported_and_takes_no_client_agent()
 #[test]
 fn a_client_agent_of_the_copies_uses_no_original() {
     in_own_network(|net| {
-        let [originals, mut copies] = side_by_side(net, three(net), &[]);
+        let originals = three(net);
+        wait_until("it has an ID", || history_of(&originals[0]).is_string());
+        let history = history_of(&originals[0]);
+
+        let [originals, copies] = side_by_side(net, originals, &[]);
+        let mut copies = restarted(copies);
 
         // Its original takes the free name.
         copies.remove(2).process.crash();
@@ -96,7 +111,7 @@ fn a_client_agent_of_the_copies_uses_no_original() {
         });
 
         let node = net.node(9);
-        let home = home_on(&node, "c1", &copies[0].node);
+        let home = home_on(&node, "c1", &[&copies[0].node]);
         let client = home.start_alone();
         home.logged(r#"using only these: servers="s0,s1""#);
         wait_until("it uses the copies", || has(&client, "copies"));
@@ -104,5 +119,6 @@ fn a_client_agent_of_the_copies_uses_no_original() {
         for server in [&originals[2], &copies[0]] {
             await_cause(&server.process, "", DIFFER, "have the same node ID");
         }
+        assert_eq!(history_of(&copies[0]), history, "client agents would follow this ID to the originals");
     });
 }

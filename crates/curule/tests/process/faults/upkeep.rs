@@ -17,7 +17,7 @@ const CONFIG: &str = r#"
 performance { rpc_hold_timeout = "1s" }
 autopilot { server_stabilization_time = "1h" }
 "#;
-const FAILED: i64 = 4;
+pub(crate) const FAILED: i64 = 4;
 
 pub(crate) struct Server {
     pub node: Node,
@@ -25,19 +25,18 @@ pub(crate) struct Server {
     pub process: Process,
 }
 
-fn home(node: &Node, name: &str, others: &[&Node]) -> Home {
-    let home = Home::bare()
-        .config(FAST)
-        .config(CONFIG)
-        .flag("-server")
-        .flag("-bootstrap-expect=3")
-        .flag(format!("-node={name}"));
+pub(crate) fn home_on(node: &Node, name: &str, others: &[&Node]) -> Home {
+    let home = Home::bare().config(FAST).flag(format!("-node={name}"));
     let data = home.data_dir();
     let mut home = home.flag(format!("-data-dir={}", data.display())).flag("-retry-interval=1s");
     for other in others {
         home = home.flag(format!("-retry-join={}", other.address()));
     }
     node.houses(home)
+}
+
+fn home(node: &Node, name: &str, others: &[&Node]) -> Home {
+    home_on(node, name, others).config(CONFIG).flag("-server").flag("-bootstrap-expect=3")
 }
 
 pub(crate) fn three(net: &Net) -> Vec<Server> {
@@ -78,7 +77,7 @@ pub(crate) fn voters(agent: &Agent) -> Vec<(String, String)> {
     voters.map(|server| (text(&server["ID"]), text(&server["Address"]))).collect()
 }
 
-fn status(agent: &Agent, name: &str) -> i64 {
+pub(crate) fn status(agent: &Agent, name: &str) -> i64 {
     let members = agent.get("/v1/agent/members").json();
     let member = members.as_array().into_iter().flatten().find(|member| member["Name"] == name);
     member.and_then(|member| member["Status"].as_i64()).unwrap_or_default()
