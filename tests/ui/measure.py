@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures the web UI against a local agent: size, first view, how fast a change appears, large data.
 
-    CURULE_BIN=target/release/curule python3 tests/ui/measure.py
+    CURULE_BIN=target/dist/curule python3 tests/ui/measure.py
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 //! Benchmarks that print a ratio against a baseline measured in the same run on the same machine.
 //!
-//! `cargo run --release -p bench` builds nothing else: build the agent first (`cargo build --release -p curule`).
+//! `cargo run --release -p bench` builds nothing else. `CURULE_BIN` names the agent: use that of `cargo xtask package`.
 //! Arguments select benchmarks by name; without any, all are measured. No figure is asserted; the results are
 //! printed as a table. An agent that panics or ends by itself fails the run.
 

@@ -42,7 +42,7 @@ pub(crate) fn binary() -> Result<PathBuf> {
     let own = std::env::current_exe()?;
     let path = own.parent().context("no directory")?.join("curule");
     if !path.exists() {
-        bail!("{} is missing: cargo build --release -p curule", path.display());
+        bail!("{} is missing: run `cargo xtask package`, and name its binary in CURULE_BIN", path.display());
     }
     Ok(path)
 }

@@ -137,7 +137,7 @@ fn screenshots() -> Result<()> {
 
 fn measure_ui() -> Result<()> {
     let mut steps = Steps::new(2);
-    steps.run(&mut cargo("build --release -p curule --quiet"))?;
+    steps.run(&mut cargo("build --profile dist -p curule --quiet"))?;
     steps.announce("the web UI against a local agent");
     ui::measure()?;
     steps.done();

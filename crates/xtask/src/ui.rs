@@ -78,7 +78,7 @@ pub(crate) fn screenshots() -> Result<()> {
 pub(crate) fn measure() -> Result<()> {
     let python = environment("ui", &PACKAGES, MODULES)?;
     browser()?;
-    run(&mut in_browser(&python, "target/release/curule", &["tests/ui/measure.py"])?)
+    run(&mut in_browser(&python, "target/dist/curule", &["tests/ui/measure.py"])?)
 }
 
 fn browser() -> Result<()> {
