@@ -99,6 +99,7 @@ impl Agent {
 
             let Some(member) = self.to_reconnect(failed).await else { continue };
             let Some(server) = consul::server(&member) else { continue };
+            tracing::debug!(target: "agent", server = %member.name, "trying a failed server");
             if net::dial::tcp(&server.address.to_string(), Some(PROBE_INTERVAL)).await.is_ok() {
                 let _ = self.join(&[member.address.to_string()], false).await;
                 pause += REJOIN_REST;

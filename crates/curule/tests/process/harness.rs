@@ -239,6 +239,16 @@ pub(crate) fn wait_within(patience: Duration, what: &str, mut is_so: impl FnMut(
     }
 }
 
+/// Checks a condition until a timer of the agent has run out. Use it only if that timer is fixed, and its end is invisible.
+#[track_caller]
+pub(crate) fn assert_throughout(timer: Duration, what: &str, mut is_so: impl FnMut() -> bool) {
+    let start = Instant::now();
+    while start.elapsed() < timer {
+        assert!(is_so(), "no longer true after {:?}: {what}", start.elapsed());
+        std::thread::sleep(POLL_MAX);
+    }
+}
+
 /// Files of a directory in the order of their names.
 pub(crate) fn files_in(dir: &Path) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(dir) else { return Vec::new() };

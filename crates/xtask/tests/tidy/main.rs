@@ -12,6 +12,7 @@ mod links;
 mod platform;
 mod purity;
 mod queries;
+mod sleeps;
 mod sources;
 mod stored;
 mod tree;

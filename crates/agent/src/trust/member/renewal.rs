@@ -317,7 +317,12 @@ async fn announce_own_token(agent: &Agent) {
 /// A token that is not cached grants nothing once the servers fail, and the host's programs may not have used it yet.
 fn resolve_default_token(agent: &Agent) {
     let agent = agent.clone();
-    tokio::spawn(async move { agent.authorizer(&agent.with_own_tokens(|own| own.default.clone())).await.is_ok() });
+    tokio::spawn(async move {
+        match agent.authorizer(&agent.with_own_tokens(|own| own.default.clone())).await {
+            Ok(_) => tracing::debug!(target: LOG, "the default token is cached"),
+            Err(error) => tracing::debug!(target: LOG, %error, "cannot look up the default token"),
+        }
+    });
 }
 
 /// The other servers that gossip sees, by their addresses for RPC.

@@ -75,6 +75,10 @@ impl Prober {
                 Reply::NewConnection { has_answer: separate.probe(server, &rpc::PING, PROBE_TIMEOUT).await.is_some() }
             }
         };
+
+        if reply == Reply::PingTimedOut {
+            tracing::debug!(target: "agent", address = %server, "a ping has timed out");
+        }
         (server, reply)
     }
 

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::clusters::datacenters;
 use crate::fixture::{FAST, Fixture, Member, client, client_home, lan, leading, server, server_home, settle};
-use crate::harness::{Home, Process, wait_until};
+use crate::harness::{Home, Process, assert_throughout, wait_until};
 
 const CLUSTER: &str = "curule_cluster";
 const SIDE: &str = "curule_side";
@@ -185,7 +185,8 @@ fn a_restarted_agent_returns_to_its_pool_if_retry_join_finds_no_server_either() 
 fn an_agent_does_not_follow_a_former_server_into_another_cluster() {
     let mut own = Fixture::servers(3).start_for_faults();
     write_owner(&own[0].1, "own");
-    let (_home, agent) = client("c1", FAST, &own[..1]);
+    let home = client_home("c1", FAST, &own[..1]).flag("-log-level=debug");
+    let agent = home.start_alone();
     tag(&agent, "s3", CLUSTER);
 
     let former = own.remove(2);
@@ -195,7 +196,7 @@ fn an_agent_does_not_follow_a_former_server_into_another_cluster() {
     wait_until("s3 has failed", || !alive(&agent).contains_key("s3"));
 
     // Servers that fail within 10 s count as failing together.
-    std::thread::sleep(Duration::from_secs(11));
+    assert_throughout(Duration::from_secs(11), "it uses the others", || reads(&agent, "own"));
     drop(own);
     wait_until("the others have failed", || alive(&agent).len() == 1);
 
@@ -203,8 +204,10 @@ fn an_agent_does_not_follow_a_former_server_into_another_cluster() {
     let other = other_home.start();
     write_owner(&other, "other");
 
-    // The agent tries one of its three servers every 2 s.
-    std::thread::sleep(Duration::from_secs(15));
+    // The agent picks one of its three servers at random.
+    let attempts = || home.log().matches("trying a failed server").count();
+    let before = attempts();
+    wait_until("it has tried often", || attempts() >= before + 7);
     assert!(!alive(&other).contains_key("c1") && !alive(&agent).contains_key("s3"));
 }
 

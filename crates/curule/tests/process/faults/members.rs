@@ -14,7 +14,7 @@ use nix::sys::signal::Signal;
 
 use crate::faults::offline::await_saved;
 use crate::fixture::{FAST, Fixture};
-use crate::harness::{Home, Process, files_in, wait_until};
+use crate::harness::{Home, Process, assert_throughout, files_in, wait_until};
 
 const SERVFAIL: u8 = 2;
 
@@ -611,9 +611,13 @@ fn gossip_admits_the_successor_of_a_host_that_it_would_never_give_up() {
 #[test]
 fn the_default_token_works_in_an_outage_before_any_program_has_used_it() {
     let founder = Founder::new(Host::new("s1"), &[]);
-    let (_host, client) = founder.add("c1", &["-service=web"]);
+    let host = Host::new("c1");
+    host.home.write("etc/debug.hcl", r#"log_level = "debug""#);
+    host.set_up("join", &[&founder.invite(&["-service=web"])]).unwrap();
+    let client = host.start();
+
     // Any request that could show the cached token would fetch it.
-    std::thread::sleep(Duration::from_secs(8));
+    host.home.logged("the default token is cached");
 
     founder.agent.crash();
     assert_eq!(register(&client, "web"), 200);
@@ -738,9 +742,9 @@ fn a_backup_that_is_restored_at_a_servers_address_expels_no_running_server() {
     let restored = Founder { agent: machine.start(), host: machine, token: founder.token.clone() };
     wait_until("it takes writes", || restored.order(&["kv", "put", "a", "1"]).is_ok());
 
-    // The others ask an absent server every 5 s.
-    std::thread::sleep(Duration::from_secs(7));
-    founder.order(&["kv", "put", "a", "1"]).unwrap();
+    // The others ask an absent server every 5 s. Raft's connections are refused with the same words.
+    let takes_writes = || founder.order(&["kv", "put", "a", "1"]).is_ok();
+    assert_throughout(Duration::from_secs(7), "the others take writes", takes_writes);
 }
 
 #[test]

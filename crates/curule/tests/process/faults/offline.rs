@@ -9,6 +9,7 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 
 use crate::clusters::cluster_acl::{ACL, token};
+use crate::faults::servers_away::{LOGS_PINGS, outlast_a_ping};
 use crate::fixture::{FAST, Fixture, RECOVERY, all_know_the_leader, client, client_home, leading, server, server_home};
 use crate::harness::{Home, Process, wait_until, wait_within};
 use crate::wrong_clock::WrongClock;
@@ -300,7 +301,7 @@ fn frozen_servers_and_servers_without_a_leader_are_down_too() {
 #[test]
 fn dns_waits_out_a_short_pause_of_the_servers_and_fails_early_in_a_long_one() {
     let servers = lone_server(SLOW_TO_JUDGE);
-    let (_home, asker) = client("asker", SLOW_TO_JUDGE, &servers);
+    let (home, asker) = client("asker", &format!("{SLOW_TO_JUDGE} {LOGS_PINGS}"), &servers);
     wait_until("the asker has joined", || asker.get("/v1/catalog/nodes").send().text().contains("s1"));
 
     let ask_patiently = |name| asker.dig(name, "A").patience(Duration::from_secs(120)).ask();
@@ -308,7 +309,7 @@ fn dns_waits_out_a_short_pause_of_the_servers_and_fails_early_in_a_long_one() {
     servers[0].1.signal(Signal::SIGSTOP);
     std::thread::scope(|scope| {
         let reply = scope.spawn(|| ask_patiently("asker.node.consul"));
-        std::thread::sleep(Duration::from_secs(7));
+        outlast_a_ping(&home);
         servers[0].1.signal(Signal::SIGCONT);
         assert_eq!(reply.join().unwrap().answer.len(), 1);
     });
@@ -403,8 +404,8 @@ fn an_agent_registers_again_at_a_server_that_returns_without_its_data() {
     });
     await_instances(&asker, "1");
     await_saved(&home, 1);
-    // The agent compares the catalog soon after its start. That comparison must be over.
-    std::thread::sleep(Duration::from_secs(4));
+    // The agent compares the catalog within 3 s after it has found a server. That comparison must be over.
+    std::thread::sleep(Duration::from_secs(3));
     let homes = kill(servers);
     await_instances(&asker, "1");
     std::fs::remove_dir_all(homes[0].data_dir()).unwrap();

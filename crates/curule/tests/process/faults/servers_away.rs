@@ -14,6 +14,7 @@ use crate::netns::in_own_network;
 /// With this, a call that waits for a server does not end, and its test fails.
 const NO_HURRY: &str = r#"performance { rpc_hold_timeout = "1h" }"#;
 pub(crate) const SERVFAIL: u8 = 2;
+pub(crate) const LOGS_PINGS: &str = r#"log_level = "debug""#;
 const CACHED_DNS: &str = "dns_config { use_cache = true }";
 
 /// A server that has the same ports after each start.
@@ -136,6 +137,18 @@ pub(crate) fn freeze(server: &Process) {
     wait_until("every thread of the server has stopped", || is_stopped(server));
 }
 
+/// Waits until a client agent with [`LOGS_PINGS`] has given up a ping, and has had time to act on that. The hold of a call
+/// and the grace of a watch are shorter.
+pub(crate) fn outlast_a_ping(client: &Home) {
+    client.logged("a ping has timed out");
+    std::thread::sleep(Duration::from_secs(2));
+}
+
+/// Returns when the calls that have begun earlier have passed `rpc_hold_timeout`. A blocking query is never held longer.
+pub(crate) fn outlast_the_hold(agent: &Agent) {
+    agent.get("/v1/catalog/nodes?consistent&index=1&wait=1s").patience(3 * WAIT_TIMEOUT).status(500);
+}
+
 fn has_lost_servers(client: &Agent) -> bool {
     let own = client.get("/v1/agent/self").header("X-Consul-Token", RECOVERY).json();
     own["Stats"]["consul"]["known_servers"] == "0"
@@ -176,7 +189,7 @@ fn running_requests_outlast_a_pause_of_all_servers() {
     let servers = Fixture::servers(3).acls().start_all();
     // It must give them up long before the keep-alive ends its connection.
     let gossip = r#"gossip_lan { probe_interval = "400ms", probe_timeout = "200ms", suspicion_mult = 2 }"#;
-    let (_home, client) = &client("c1", &format!("{ACL} {gossip}"), &servers);
+    let (home, client) = &client("c1", &format!("{ACL} {gossip} {LOGS_PINGS}"), &servers);
     settle(servers.iter().map(|(_, server)| server).chain([client]));
 
     let put = |path, body, token| client.put(path, body).header("X-Consul-Token", token);
@@ -198,7 +211,7 @@ fn running_requests_outlast_a_pause_of_all_servers() {
         let running = requests.map(|request| scope.spawn(|| request.patience(3 * WAIT_TIMEOUT).send().code));
         wait_until("gossip gives the servers up", || has_lost_servers(client));
         // If their ports were silent, the watch would end after 7 s.
-        std::thread::sleep(Duration::from_secs(9));
+        outlast_a_ping(home);
 
         servers.iter().for_each(|(_, server)| server.signal(Signal::SIGCONT));
         running.map(|request| request.join().expect("it was answered"))
@@ -220,7 +233,8 @@ fn a_request_at_a_client_agent_outlasts_a_short_silence_of_the_majority() {
 
     std::thread::scope(|scope| {
         let read = scope.spawn(|| client.get("/v1/catalog/nodes?consistent").patience(3 * WAIT_TIMEOUT).send());
-        std::thread::sleep(Duration::from_secs(11));
+        outlast_the_hold(client);
+        std::thread::sleep(Duration::from_secs(3));
         majority().for_each(|server| server.signal(Signal::SIGCONT));
 
         let answer = read.join().expect("it was answered");
@@ -230,24 +244,24 @@ fn a_request_at_a_client_agent_outlasts_a_short_silence_of_the_majority() {
 
 #[test]
 fn writes_outlast_a_pause_of_the_only_server() {
-    let (_home, server, (_client_home, client)) = pair("");
+    let (_home, server, (client_home, client)) = pair(LOGS_PINGS);
     freeze(&server);
 
     let put = |key| client.put(format!("/v1/kv/{key}"), "v").patience(3 * WAIT_TIMEOUT).expect(200, "true");
     std::thread::scope(|scope| {
-        // Gossip gives the server up meanwhile.
         scope.spawn(|| put("first"));
         std::thread::sleep(Duration::from_secs(1));
         scope.spawn(|| put("second"));
 
-        std::thread::sleep(Duration::from_secs(12));
+        wait_until("gossip gives the server up", || has_lost_servers(&client));
+        outlast_a_ping(&client_home);
         server.signal(Signal::SIGCONT);
     });
 }
 
 #[test]
 fn a_write_of_the_agent_does_not_reset_the_connection_to_the_only_server() {
-    let (_home, server, (_client_home, client)) = pair("");
+    let (_home, server, (client_home, client)) = pair(LOGS_PINGS);
     client.put("/v1/agent/check/register", r#"{"Name": "a", "TTL": "1h"}"#).status(200);
     freeze(&server);
 
@@ -256,8 +270,7 @@ fn a_write_of_the_agent_does_not_reset_the_connection_to_the_only_server() {
         client.put("/v1/agent/check/pass/a", "").status(200);
         wait_until("gossip gives the server up", || has_lost_servers(&client));
 
-        // The request has waited 7 s for the catalog.
-        std::thread::sleep(Duration::from_secs(6));
+        outlast_a_ping(&client_home);
         server.signal(Signal::SIGCONT);
         assert_eq!(read.join().expect("it was answered"), 200);
     });

@@ -6,10 +6,10 @@ use conformance::{Agent, json};
 use nix::sys::signal::Signal;
 
 use crate::clusters::cluster_acl::{ACL, ROOT, token};
-use crate::faults::servers_away::SERVFAIL;
+use crate::faults::servers_away::{SERVFAIL, outlast_the_hold};
 use crate::faults::upkeep::{Server, three_with};
 use crate::fixture::{Fixture, Member, settle, this};
-use crate::harness::{Home, WAIT_TIMEOUT, wait_until, wait_within};
+use crate::harness::{Home, WAIT_TIMEOUT, assert_throughout, wait_until, wait_within};
 use crate::netns::{Net, Node, in_own_network};
 use crate::single::commands::run;
 
@@ -91,6 +91,16 @@ fn server_in_use(node: &Node, client: &Agent) -> usize {
 
     let newest = sockets.lines().min_by_key(|line| number_after(line, "lastsnd:")).expect("it has a connection");
     number_after(newest, "10.7.0.").expect("a connection has a peer") - 1
+}
+
+/// Waits until the kernel has resent data this often on this many RPC connections. Each pause is twice the last one.
+fn await_retransmissions(node: &Node, times: u32, connections: usize) {
+    let backoff = |socket: &str| socket.split_once("backoff:")?.1.split(' ').next()?.parse::<u32>().ok();
+
+    wait_until("the kernel has resent the data", || {
+        let sockets = node.run("ss -HOtni state established dport :8300");
+        sockets.lines().filter(|socket| backoff(socket) >= Some(times)).count() >= connections
+    });
 }
 
 fn leads(server: &&Server) -> bool {
@@ -181,8 +191,8 @@ fn a_write_outlasts_a_short_block_of_all_ports() {
         std::thread::scope(|scope| {
             scope.spawn(|| client.put("/v1/kv/a", "2").expect(200, "true"));
 
-            // The kernel repeats the write after 7 s and 13 s.
-            std::thread::sleep(Duration::from_millis(7500));
+            // That takes 7 s. The next one would follow after 13 s.
+            await_retransmissions(&node, 5, 1);
             node.unblock_rpc();
         });
     });
@@ -223,7 +233,7 @@ fn a_write_outlasts_a_block_between_all_servers_that_is_longer_than_the_hold() {
         std::thread::scope(|scope| {
             scope.spawn(|| follower.put("/v1/kv/a", "1").expect(200, "true"));
 
-            std::thread::sleep(Duration::from_millis(10_500));
+            outlast_the_hold(follower);
             wait_until("the former leader says so too", || servers.iter().all(|server| campaigns(&server.process)));
             servers.iter().for_each(|server| server.node.unblock_rpc());
         });
@@ -281,8 +291,8 @@ fn a_read_does_not_wait_for_old_connections_after_a_block() {
         std::thread::scope(|scope| {
             scope.spawn(|| client.get("/v1/catalog/nodes?stale").patience(2 * WAIT_TIMEOUT).status(200));
 
-            // The kernel repeats the read after 13 s and 27 s, and the pings of the others 2 s later.
-            std::thread::sleep(Duration::from_secs(18));
+            // That takes 13 s for the read, and 2 s more for the pings of the others. The next ones follow after 27 s.
+            await_retransmissions(&node, 6, 3);
             node.unblock_rpc();
         });
         wait_until("the read has moved", || moves() > before);
@@ -496,7 +506,7 @@ fn servers_that_start_without_a_network_fail_no_running_host() {
         let servers: Vec<Server> = servers.into_iter().map(restart).collect();
 
         // A search for absent hosts takes 14 s at most.
-        std::thread::sleep(Duration::from_secs(16));
+        assert_throughout(Duration::from_secs(16), "no server leads", || !servers.iter().any(|server| leads(&server)));
         servers.iter().for_each(|server| server.node.heal());
         let first = &servers[0].process;
         wait_within(2 * WAIT_TIMEOUT, "they have a leader", || first.put("/v1/kv/a", "v").send().code == 200);
