@@ -274,8 +274,8 @@ fn a_read_does_not_wait_for_old_connections_after_a_block() {
     in_own_network(|net| {
         let servers = three_with(net, PATIENT);
         let node = net.node(4);
-        let (home, client) = client_on(&node, &servers);
-        let moves = || home.log().matches("the server in use does not answer").count();
+        let (_home, client) = client_on(&node, &servers);
+        let ports = || servers.iter().flat_map(|server| server.node.rpc_ports_of(&node)).collect::<Vec<_>>();
 
         // To leave a server, the agent pings the others.
         node.block_rpc(&servers[server_in_use(&node, &client)].node.address().to_string());
@@ -286,16 +286,20 @@ fn a_read_does_not_wait_for_old_connections_after_a_block() {
             sockets.lines().all(|line| line.split_whitespace().nth(1) == Some("0"))
         });
 
-        let before = moves();
+        let old_ports = ports();
         node.block_rpc("10.7.0.0/24");
         std::thread::scope(|scope| {
-            scope.spawn(|| client.get("/v1/catalog/nodes?stale").patience(2 * WAIT_TIMEOUT).status(200));
+            // The agent would answer discovery from memory.
+            scope.spawn(|| client.get("/v1/kv/missing?stale").patience(2 * WAIT_TIMEOUT).status(404));
 
             // That takes 13 s for the read, and 2 s more for the pings of the others. The next ones follow after 27 s.
             await_retransmissions(&node, 6, 3);
             node.unblock_rpc();
         });
-        wait_until("the read has moved", || moves() > before);
+
+        // The connection of a probe is closed again. If the read had waited for the kernel, only the old ones would stay.
+        let has_new_connection = || ports().iter().any(|port| !old_ports.contains(port));
+        assert_throughout(Duration::from_secs(2), "it has a new connection", has_new_connection);
     });
 }
 
