@@ -7,9 +7,12 @@ lock.py service/worker/leader
 import signal
 import sys
 import threading
+import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any
+
+import consul
 
 import agent
 
@@ -20,20 +23,31 @@ RENEW_SECONDS = 3
 @contextmanager
 def holding(client: Any, key: str) -> Iterator[threading.Event]:
     """Waits for the lock. The event is set when the lock may be lost: stop working then."""
-    session = client.session.create(name=key, ttl=TTL_SECONDS)
+    session = acquire(client, key)
     lost = threading.Event()
 
     try:
-        while not client.kv.put(key, session, acquire=session):
-            wait_for_change(client, key, session)
-
         threading.Thread(target=keep, args=(client, key, session, lost), daemon=True).start()
         yield lost
     finally:
         lost.set()
         # Without the release, the next holder would have to wait for the lock-delay.
-        client.kv.put(key, "", release=session)
-        client.session.destroy(session)
+        with suppress(OSError, consul.ConsulException):
+            client.kv.put(key, "", release=session)
+            client.session.destroy(session)
+
+
+def acquire(client: Any, key: str) -> str:
+    """Returns the session that holds the lock. After an error it takes a new one, and the old one expires."""
+    while True:
+        try:
+            session: str = client.session.create(name=key, ttl=TTL_SECONDS)
+            while not client.kv.put(key, session, acquire=session):
+                wait_for_change(client, key, session)
+            return session
+        except (OSError, consul.ConsulException) as error:
+            print(f"cannot lock {key}: {error}", file=sys.stderr)
+            time.sleep(RENEW_SECONDS)
 
 
 def wait_for_change(client: Any, key: str, session: str) -> Any:

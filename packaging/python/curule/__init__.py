@@ -19,6 +19,8 @@ __all__ = ["Agent", "StartError", "binary", "dev_agent"]
 
 @dataclass(frozen=True)
 class Agent:
+    """If the flags disable a listener, its port is -1. Without HTTP, `host` and `url` are empty."""
+
     host: str
     port: int
     dns_port: int
@@ -34,7 +36,9 @@ def binary() -> Path:
     """The command that was installed with this module. It need not be on the PATH."""
     for file in metadata.files("curule") or []:
         if file.name in ("curule", "curule.exe"):
-            return Path(str(file.locate())).resolve()
+            # `pip install --target` moves the command, but records its usual path.
+            moved = Path(__file__).parents[1] / "bin" / file.name
+            return (moved if moved.is_file() else Path(str(file.locate()))).resolve()
 
     raise FileNotFoundError("the package curule has no command; install it again")
 
@@ -63,11 +67,17 @@ def dev_agent(*flags: str, timeout: float = 60) -> Iterator[Agent]:
 
         # A runner that is killed runs no cleanup. Its end closes this pipe.
         if sys.platform != "win32":
-            guard = ["/bin/sh", "-c", f"read -r line; kill -KILL {process.pid}"]
+            guard = [
+                "/bin/sh",
+                "-c",
+                'read -r line; kill -KILL "$0"; rm -r "$1"',
+                str(process.pid),
+                str(log_file.parent),
+            ]
             stack.callback(stack.enter_context(subprocess.Popen(guard, stdin=subprocess.PIPE)).kill)
 
         told = json.loads(line)
-        agent = Agent(told["host"], told["port"], told["dns_port"], told["url"], log_file)
+        agent = Agent(told["host"] or "", told["port"] or -1, told["dns_port"] or -1, told["url"] or "", log_file)
         stack.callback(_set_variables, _set_variables(_variables_for(agent)))
         yield agent
 

@@ -29,19 +29,12 @@ class Wheel(unittest.TestCase):
             "PYTHONPATH": sysconfig.get_path("purelib"),
             "CURULE_WHEEL_BINARY": os.environ["CURULE_BINARY"],
         }
-        install = [
-            cls.python,
-            "-B",
-            "-m",
-            "pip",
-            "install",
-            "--quiet",
-            "--no-index",
-            "--no-cache-dir",
-            "--no-build-isolation",
-            ROOT,
-        ]
-        subprocess.run(install, env=cls.environment, check=True, stdout=sys.stderr)
+        cls.install()
+
+    @classmethod
+    def install(cls, *flags):
+        pip = [cls.python, "-B", "-m", "pip", "install", "--quiet", "--no-index", "--no-cache-dir"]
+        subprocess.run([*pip, "--no-build-isolation", *flags, ROOT], env=cls.environment, check=True, stdout=sys.stderr)
 
     def run_python(self, *arguments, **variables):
         environment = self.environment | variables
@@ -78,11 +71,30 @@ show()
         done = self.run_python("-c", "import curule\nwith curule.dev_agent('-datacenter=a b'): pass")
         self.assertRegex(done.stderr, r"(?s)StartError.*==> .*datacenter")
 
-    def test_the_agent_stops_with_its_test_and_with_a_killed_runner(self):
+    def test_a_disabled_listener_has_the_declared_types(self):
+        program = "import curule\nwith curule.dev_agent('-http-port=-1', '-dns-port=-1') as agent: print(agent)"
+        self.assertIn("host='', port=-1, dns_port=-1, url=''", self.run_python("-c", program).stdout)
+
+    def test_it_works_from_a_target_directory(self):
+        target = self.home / "target"
+        self.install("--target", target)
+
+        done = self.run_python("-c", "import curule; print(curule.binary())", PYTHONPATH=str(target))
+        self.assertEqual(done.stdout, f"{target.resolve()}/bin/curule\n", done.stderr)
+
+    def test_the_examples_survive_bad_days(self):
+        tests = shutil.copy(Path(__file__).with_name("examples_on_bad_days.py"), self.home)
+        path = f"{self.environment['PYTHONPATH']}:{ROOT}/examples/python"
+
+        done = self.run_python("-B", "-m", "pytest", tests, PYTHONPATH=path)
+        self.assertIn("3 passed", done.stdout, done.stderr)
+
+    def test_the_agent_and_its_files_go_with_its_test_and_with_a_killed_runner(self):
         for end in ("raise KeyError", "os.kill(os.getpid(), 9)"):
             program = f"import curule, os\nwith curule.dev_agent() as agent:\n print(agent.port, flush=True)\n {end}"
             port = int(self.run_python("-c", program, TMPDIR=str(self.home)).stdout)
             Wait(30).until("the port is closed", lambda: is_closed(port))
+            Wait(30).until("the log is gone", lambda: not any(self.home.glob("curule-*")))
 
 
 def is_closed(port):
