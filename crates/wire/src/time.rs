@@ -111,7 +111,8 @@ impl GoTime {
     /// The 15 bytes of Go's binary form, 16 when the offset has seconds.
     pub fn to_binary(&self) -> Vec<u8> {
         let (version, minutes, seconds) = match self.offset {
-            None => (VERSION_MINUTES, OFFSET_UTC, 0),
+            // The minutes of these offsets are the mark for UTC.
+            None | Some(-119..=-60) => (VERSION_MINUTES, OFFSET_UTC, 0),
             Some(offset) => {
                 let seconds = i8::try_from(offset % 60).unwrap_or(0);
                 let version = if seconds == 0 { VERSION_MINUTES } else { VERSION_SECONDS };
@@ -402,6 +403,12 @@ mod tests {
     fn check(text: &str, expect: &str) {
         let got = GoTime::parse(text).map_or_else(|_| "refused".to_owned(), |time| time.to_string());
         assert_eq!(got, expect, "reading {text}");
+    }
+
+    #[test]
+    fn an_offset_that_reads_back_as_utc_is_written_as_utc() {
+        let utc = GoTime::from_unix(7, 0);
+        assert_eq!(GoTime { offset: Some(-90), ..utc }.to_binary(), utc.to_binary());
     }
 
     #[test]
