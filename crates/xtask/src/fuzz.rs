@@ -5,7 +5,7 @@
 use std::fs;
 use std::process::Command;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 
 use crate::step::{Steps, succeeds};
 
@@ -29,15 +29,24 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     if !nightly(&["fuzz", "--version"]) {
         bail!("fuzzing needs cargo-fuzz: cargo install cargo-fuzz --locked");
     }
+
+    // Otherwise the fuzzer's workspace would take the newest versions of all libraries, and not those that we ship.
+    fs::copy("Cargo.lock", "fuzz/Cargo.lock").context("cannot copy Cargo.lock")?;
+
     let mut steps = Steps::new(chosen.len());
+    let mut failed = Vec::new();
     for target in chosen {
         // New inputs go to a corpus that git ignores; the seeds do not change.
         let (corpus, seeds) = (format!("fuzz/corpus/{target}"), format!("fuzz/seeds/{target}"));
         fs::create_dir_all(&corpus).with_context(|| format!("cannot make {corpus}"))?;
         let mut command = Command::new("cargo");
         command.args(["+nightly", "fuzz", "run", &target, &corpus, &seeds, "--"]);
-        steps.run(command.arg(format!("-max_total_time={seconds}")).arg("-timeout=10"))?;
+        if steps.run(command.arg(format!("-max_total_time={seconds}")).arg("-timeout=10")).is_err() {
+            failed.push(target);
+        }
     }
+
+    ensure!(failed.is_empty(), "these targets have failed: {}", failed.join(", "));
     steps.done();
     Ok(())
 }
