@@ -497,7 +497,7 @@ pub(crate) const DUPLICATE_NODE: Kind = Kind {
     severity: Warning,
     summary: "Two running agents have the same name or node ID",
     remedy: "Stop the copy while all servers run. To use it as a new agent, give it another node_name and an empty \
-             data directory.",
+             data directory. This finding stays for 3 minutes after one of the two has stopped: do not stop the other.",
     manual: "docs/cluster/clusters.md#add-replace-and-remove-servers",
     is_logged_elsewhere: true,
 };

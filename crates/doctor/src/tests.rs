@@ -474,6 +474,16 @@ fn two_histories_get_one_table_and_one_command() {
 }
 
 #[test]
+fn histories_with_one_id_get_no_table_that_calls_them_one() {
+    let mut facts = healthy();
+    let history = History { id: "a".into(), server: String::new(), voters: 3, has_leader: true, has_own_writes: true };
+    server(&mut facts, 1).histories = vec![history.clone(), history];
+    server(&mut facts, 1).troubles = trouble("histories_differ", "10.0.0.9:8300");
+
+    assert!(!examine(&facts).findings[0].remedy.contains("No write is lost"));
+}
+
+#[test]
 fn the_command_keeps_the_history_that_serves() {
     for (first, second, kept) in [
         ((3, true, true, 0), (1, true, false, 1), "To keep bbbb"),

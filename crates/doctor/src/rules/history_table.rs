@@ -29,11 +29,11 @@ impl Row<'_> {
     }
 }
 
-/// The cause and the remedy. `None` if the servers are too old to describe their histories.
+/// The cause and the remedy. `None` if the servers are too old to describe their histories, or if those have one ID.
 pub(super) fn describe(facts: &Facts) -> Option<(String, String)> {
     let mut rows = rows(facts);
     rows.sort_by_key(|row| std::cmp::Reverse(row.rank()));
-    let [kept, others @ ..] = &rows[..] else { return None };
+    let (kept, others) = rows.split_first().filter(|(_, others)| !others.is_empty())?;
 
     let lines = rows.iter().map(|row| {
         let [leader, own_writes] = [row.has_leader, row.has_own_writes].map(|is_so| if is_so { "yes" } else { "no" });
