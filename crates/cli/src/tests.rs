@@ -104,7 +104,7 @@ fn flag_errors_list_the_flags() {
 fn version_output_matches_consul() {
     let text = "Consul v1.22.0-dev\nBuild Date 1970-01-01T00:00:01Z\nProtocol 2 spoken by default, understands 2 to 3 \
                 (agent will automatically use protocol >2 when speaking to compatible agents)\n\
-                Curule 0.1.0, commit 0a1b2c3d, feature level 14\n\n";
+                Curule 0.1.0, commit 0a1b2c3d, feature level 15\n\n";
     for line in [&["version"][..], &["--version"], &["-v"], &["-v", "kv"]] {
         assert_eq!(offline(line), Outcome { code: 0, out: text.to_owned(), err: String::new() });
     }
@@ -112,7 +112,7 @@ fn version_output_matches_consul() {
         offline(&["version", "-format=json"]).out,
         "{\n   \"Version\": \"1.22.0\",\n   \"Revision\": \"\",\n   \"Prerelease\": \"dev\",\n   \"BuildDate\": \
          \"1970-01-01T00:00:01Z\",\n   \"RPC\": {\n      \"Default\": 2,\n      \"Min\": 2,\n      \"Max\": 3\n   },\n   \
-         \"Curule\": {\n      \"Version\": \"0.1.0\",\n      \"Commit\": \"0a1b2c3d\",\n      \"MaxFeatureLevel\": 14\n   }\n}\n"
+         \"Curule\": {\n      \"Version\": \"0.1.0\",\n      \"Commit\": \"0a1b2c3d\",\n      \"MaxFeatureLevel\": 15\n   }\n}\n"
     );
     assert_eq!(offline(&["version", "-format=x"]).err, "Unknown format: x\n");
 }

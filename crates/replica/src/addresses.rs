@@ -68,7 +68,6 @@ pub(crate) struct Addresses {
 /// Two processes with the ID of one member, which have each had a leader.
 #[derive(Debug)]
 struct Twins {
-    number: u64,
     addresses: [String; 2],
     seen_at: Moment,
 }
@@ -174,16 +173,8 @@ impl Addresses {
         if let Some(one) = addresses.next()
             && let Some(other) = addresses.find(|other| *other != one)
         {
-            self.twins = Some(Twins { number, addresses: [one.clone(), other.clone()], seen_at: now });
+            self.twins = Some(Twins { addresses: [one.clone(), other.clone()], seen_at: now });
         }
-    }
-
-    /// Whether copies serve in this history's place. Only their configuration has the move from one twin to the other.
-    pub(crate) fn is_displaced(&self, configuration: &Configuration) -> bool {
-        self.twins.as_ref().is_some_and(|Twins { number, addresses, .. }| {
-            let has_moved = configuration.moved_from.get(number).is_some_and(|from| addresses.contains(from));
-            !has_moved && !self.moves.contains_key(number)
-        })
     }
 
     fn note_original(&mut self, me: u64, configuration: &Configuration, now: Moment) {
@@ -318,7 +309,7 @@ impl Replica {
         // A move that the configuration has is final. An election must not turn the server into a copy.
         if own.peers.get(&self.me).is_none_or(|peer| peer.address == self.settings.address) {
             let addresses = [self.settings.address.clone(), original.address.clone()];
-            self.addresses.twins = has_leader.then_some(Twins { number: self.me, addresses, seen_at: now });
+            self.addresses.twins = has_leader.then_some(Twins { addresses, seen_at: now });
             return Ok(());
         }
         if has_leader || own.is_sole_voter(self.me) {

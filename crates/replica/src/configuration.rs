@@ -19,6 +19,8 @@ pub const PEERS_MAX: usize = 256;
 const TEXT_MAX: usize = 256;
 /// Marks a [`Change::Dismiss`] in the log, in a field that the raft library leaves to its user.
 const DISMISSAL: u64 = 1;
+/// The same for a [`Change::Relocate`].
+const RELOCATION: u64 = 2;
 
 /// One server of the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,6 +73,9 @@ pub struct Configuration {
     /// releases drop it.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub moved_from: BTreeMap<u64, String>,
+    /// That of the last [`Relocation`].
+    #[serde(skip_serializing_if = "is_zero")]
+    pub id_offset: u64,
 }
 
 fn is_zero(number: &u64) -> bool {
@@ -152,24 +157,33 @@ impl Configuration {
     /// Applies a committed change.
     pub(crate) fn apply(&mut self, index: u64, change: &Change) {
         let number = number_of(change.id());
-        let before = self.peers.remove(&number);
         self.index = index;
         self.dismissed.remove(&number);
 
         match change {
-            Change::Put(peer) => {
-                self.moved_from.extend(before.filter(|it| it.address != peer.address).map(|it| (number, it.address)));
-                self.peers.insert(number, peer.clone());
+            Change::Put(peer) => self.put(peer),
+            Change::Relocate(Relocation { voters, id_offset }) => {
+                self.id_offset = *id_offset;
+                for voter in voters {
+                    self.put(voter);
+                }
             }
-            Change::Remove(_) => {}
+            Change::Remove(_) => drop(self.peers.remove(&number)),
             Change::Dismiss(_) => {
                 if self.dismissed.len() == PEERS_MAX {
                     self.dismissed.pop_first();
                 }
                 self.dismissed.insert(number);
+                self.peers.remove(&number);
             }
         }
         self.moved_from.retain(|number, _| self.peers.contains_key(number));
+    }
+
+    fn put(&mut self, peer: &Peer) {
+        let number = number_of(&peer.id);
+        let before = self.peers.insert(number, peer.clone());
+        self.moved_from.extend(before.filter(|it| it.address != peer.address).map(|it| (number, it.address)));
     }
 }
 
@@ -188,6 +202,25 @@ pub enum Change {
     Remove(String),
     /// Removes it by the operator's order. It needs feature level 13.
     Dismiss(String),
+    /// It needs feature level 15.
+    Relocate(Relocation),
+}
+
+/// Moves voters without which the leader has no majority. Their originals could elect another leader, so the history
+/// gets another ID.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Relocation {
+    /// Each is a voter already, so the raft library sees no change.
+    pub voters: Vec<Peer>,
+    /// See [`wire::history_id`].
+    pub id_offset: u64,
+}
+
+impl Relocation {
+    fn is_sound(&self) -> bool {
+        (1..=PEERS_MAX).contains(&self.voters.len()) && self.voters.iter().all(|peer| peer.voter && peer.is_sound())
+    }
 }
 
 impl Change {
@@ -199,6 +232,12 @@ impl Change {
                 change.set_change_type(kind);
                 change.node_id = number_of(&peer.id);
                 change.context = msgpack::to_vec(peer).unwrap_or_default().into();
+            }
+            Change::Relocate(relocation) => {
+                change.id = RELOCATION;
+                change.set_change_type(ConfChangeType::AddNode);
+                change.node_id = number_of(self.id());
+                change.context = msgpack::to_vec(relocation).unwrap_or_default().into();
             }
             Change::Remove(id) | Change::Dismiss(id) => {
                 change.id = if matches!(self, Change::Dismiss(_)) { DISMISSAL } else { 0 };
@@ -217,6 +256,9 @@ impl Change {
                 let id = String::from_utf8(change.context.to_vec()).ok()?;
                 if change.id == DISMISSAL { Change::Dismiss(id) } else { Change::Remove(id) }
             }
+            ConfChangeType::AddNode if change.id == RELOCATION => {
+                Change::Relocate(msgpack::from_slice(&change.context).ok().filter(Relocation::is_sound)?)
+            }
             kind => {
                 let peer: Peer = msgpack::from_slice(&change.context).ok()?;
                 let is_same = peer.voter == (kind == ConfChangeType::AddNode);
@@ -226,11 +268,12 @@ impl Change {
         (number_of(made.id()) == change.node_id).then_some(made)
     }
 
-    /// The node id of the affected server.
+    /// The node id of the affected server, or of the first one.
     #[must_use]
     pub fn id(&self) -> &str {
         match self {
             Change::Put(peer) => &peer.id,
+            Change::Relocate(relocation) => relocation.voters.first().map_or("", |peer| &peer.id),
             Change::Remove(id) | Change::Dismiss(id) => id,
         }
     }
@@ -238,7 +281,7 @@ impl Change {
 
 #[cfg(test)]
 mod tests {
-    use super::{Change, Configuration, Peer, number_of};
+    use super::{Change, Configuration, Peer, Relocation, number_of};
 
     fn peer(id: &str, voter: bool) -> Peer {
         Peer { id: id.to_owned(), address: "127.0.0.1:8300".to_owned(), voter }
@@ -247,7 +290,9 @@ mod tests {
     #[test]
     fn changes_round_trip_through_raft() {
         let removals = [Change::Remove("a".to_owned()), Change::Dismiss("a".to_owned())];
-        for change in [Change::Put(peer("a", true)), Change::Put(peer("b", false))].into_iter().chain(removals) {
+        let relocation = Change::Relocate(Relocation { voters: vec![peer("a", true), peer("b", true)], id_offset: 9 });
+        let puts = [Change::Put(peer("a", true)), Change::Put(peer("b", false)), relocation];
+        for change in puts.into_iter().chain(removals) {
             assert_eq!(Change::from_raft(&change.to_raft()), Some(change));
         }
         let mut strange = Change::Remove("a".to_owned()).to_raft();

@@ -66,7 +66,7 @@ use state::{Applied, Command, Index, Limits, Outcome, State, Touched};
 
 pub use crate::addresses::{Occupant, Search};
 use crate::catch_up::CatchUp;
-pub use crate::configuration::{Change, Configuration, PEERS_MAX, Peer, number_of};
+pub use crate::configuration::{Change, Configuration, PEERS_MAX, Peer, Relocation, number_of};
 pub use crate::history::{History, HistoryNote, Identity, Lineage, Side};
 pub use crate::leadership::Role;
 use crate::leadership::Rounds;

@@ -47,6 +47,9 @@ impl Replica {
             {
                 Some("need at least one voter in configuration".to_owned())
             }
+            Change::Relocate(moved) if moved.voters.iter().any(|peer| !configuration.votes(number_of(&peer.id))) => {
+                Some("only voters can be relocated".to_owned())
+            }
             Change::Remove(id) | Change::Dismiss(id) if known.is_none() => {
                 Some(format!("id {id:?} was not found in the Raft configuration"))
             }

@@ -92,6 +92,7 @@ impl Configuration {
             recovery.remember(history, self.lineage.written > recovery.index);
             let computed = next.peers.keys().chain(&moves).fold(self.cluster, |id, number| mix(id ^ number)).max(1);
             next.cluster = self.memory.unused_id(computed);
+            next.id_offset = 0;
         }
         Configuration { recovery: Some(Recovery { index, ..recovery }), ..next }
     }

@@ -60,8 +60,10 @@ impl Level {
     pub const TIMELINE: Level = Level(13);
     /// Adds no commands. Timelines name more tokens, and store no passwords.
     pub const TIMELINE_TOKENS: Level = Level(14);
+    /// Adds no commands. A change of Raft's configuration can move several voters, and change the history's ID.
+    pub const RELOCATION: Level = Level(15);
     /// The highest level that this version supports. It is the middle number of the version.
-    pub const LATEST: Level = Level::TIMELINE_TOKENS;
+    pub const LATEST: Level = Level::RELOCATION;
 
     /// The command that raises a cluster to this level.
     #[must_use]

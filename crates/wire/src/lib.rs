@@ -14,6 +14,7 @@ pub mod base64;
 pub mod budget;
 pub mod duration;
 pub mod footprint;
+pub mod history_id;
 pub mod http_api;
 pub mod ignored;
 pub mod json;

@@ -268,7 +268,12 @@ async fn leader(call: Call) -> Result<String, Error> {
 async fn peers(call: Call) -> Result<Vec<String>, Error> {
     let own_side = call.server().position().borrow().identity.side;
     let expected = call.read::<PeersQuestion>().unwrap_or_default().side;
-    if expected.is_some_and(|side| ![Side::Of(side), Side::Unknown].contains(&own_side)) {
+    let is_other = |expected| match own_side {
+        Side::Of(own) => own != expected && !wire::history_id::succeeds(own, expected),
+        Side::Out => true,
+        Side::Unknown => false,
+    };
+    if expected.is_some_and(is_other) {
         return Ok(Vec::new());
     }
 

@@ -47,6 +47,7 @@ levels! {
     level_12_replays_its_own_log: 12,
     level_13_replays_its_own_log: 13,
     level_14_replays_its_own_log: 14,
+    level_15_replays_its_own_log: 15,
 }
 
 fn replay_level(level: Level) {

@@ -3,7 +3,7 @@
 use super::memory::Abstention;
 use super::writes::is_lone;
 use crate::leadership::mix;
-use crate::{Configuration, Replica, number_of};
+use crate::{Configuration, Replica};
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Identity {
@@ -39,17 +39,11 @@ impl Configuration {
     /// images can lead.
     #[must_use]
     pub fn history_id(&self) -> u64 {
-        if self.voters() == 1 { self.id_with_voters() } else { self.cluster }
-    }
-
-    /// Copies that count as moved have the ID and the voters of their originals. They keep that ID, because client
-    /// agents would follow it to the originals, whose data may be days older.
-    fn id_with_addresses(&self) -> u64 {
-        self.peers.values().filter(|peer| peer.voter).fold(self.cluster, |id, peer| mix(id ^ number_of(&peer.address)))
+        if self.voters() == 1 { self.id_with_voters() } else { self.cluster.wrapping_add(self.id_offset) }
     }
 
     fn id_with_voters(&self) -> u64 {
-        self.voter_numbers().fold(self.cluster, |id, voter| mix(id ^ voter))
+        self.voter_numbers().fold(self.cluster, |id, voter| mix(id ^ voter)).wrapping_add(self.id_offset)
     }
 }
 
@@ -79,8 +73,6 @@ impl Replica {
             Side::Out
         } else if self.repair.is_some() || !own.votes(self.me) {
             Side::Unknown
-        } else if self.addresses.is_displaced(own) {
-            Side::Of(own.id_with_addresses())
         } else {
             Side::Of(if is_outgrown { own.id_with_voters() } else { own.history_id() })
         };

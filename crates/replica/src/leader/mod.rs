@@ -27,6 +27,7 @@ mod key_history;
 mod lock_delay;
 mod member;
 mod raft_membership;
+mod relocation;
 mod run;
 mod session_expiry;
 mod tombstones;
@@ -565,7 +566,10 @@ impl Tasks {
         }
         self.refused = refused;
         let patience = look.settings.dead_server_patience_ns;
-        let step = self.membership.decide(&servers, &self.stability, &config, patience, look.now);
+        let step = match relocation::due(look, &servers) {
+            Some(relocation) => Some(Step::Change(Change::Relocate(relocation))),
+            None => self.membership.decide(&servers, &self.stability, &config, patience, look.now),
+        };
         (step, if self.membership.has_pending_promotion(&servers) { FAST_CHECK_INTERVAL_NS } else { CHECK_INTERVAL_NS })
     }
 
@@ -582,6 +586,10 @@ impl Tasks {
         let text = match &action.what {
             ActionKind::Change(Change::Put(peer)) => {
                 format!("adding server: id={} address={} voter={}", peer.id, peer.address, peer.voter)
+            }
+            ActionKind::Change(Change::Relocate(relocation)) => {
+                let addresses: Vec<_> = relocation.voters.iter().map(|peer| peer.address.as_str()).collect();
+                format!("voters have moved, so the history gets a new ID: addresses={}", addresses.join(","))
             }
             ActionKind::Change(Change::Remove(id) | Change::Dismiss(id)) => format!("removing server: id={id}"),
             ActionKind::ForceLeave(name) => format!("Attempting removal of failed server node: name={name}"),

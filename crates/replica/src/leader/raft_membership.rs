@@ -289,7 +289,7 @@ fn answers_at_gossiped_address(server: &ServerFacts) -> bool {
     answers(server) && server.progress.sender.is_none_or(|sender| sender.to_string() == server.address)
 }
 
-fn answers(server: &ServerFacts) -> bool {
+pub(super) fn answers(server: &ServerFacts) -> bool {
     server.peer.is_some() && server.progress.silent_ns.is_some_and(|silent| silent < SILENT_NS)
 }
 

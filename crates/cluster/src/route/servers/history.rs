@@ -6,6 +6,7 @@
 //!    ordered a join and none has a leader. If one has had a leader, the agent waits for it during a short outage.
 //! 4. An agent that has had several servers waits for them, before it uses an empty one that leads alone.
 //! 5. A starting agent waits for its history too. Another one of its cluster may be a copy, or have old data.
+//! 6. After a move, it takes the new ID once only a minority is live with the old one. It waits before it returns to that.
 //!
 //! Not here: the same check on a new connection, before gossip can tell (`strays.rs`).
 
@@ -17,6 +18,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use wire::history_id::succeeds;
 
 use super::Reply;
 
@@ -101,6 +103,8 @@ pub(super) struct Selector {
     /// When the operator has ordered a join. A pong with a leader ends that.
     ordered_at: Option<Duration>,
     stand_in_since: Option<Duration>,
+    /// Since when only servers from before a move are live.
+    only_originals_since: Option<Duration>,
 }
 
 impl Selector {
@@ -152,11 +156,13 @@ impl Selector {
     pub(super) fn select(&mut self, now: Duration) {
         self.saved.take_if(|(_, until)| *until < now);
         self.home = self.home.filter(|home| now <= home.until && self.size_of(home.history) >= home.servers);
+        self.follow_move();
 
         let abandoned = self.selection.pin.history.filter(|_| self.is_abandoned(now));
         let mut live: Vec<_> = self.candidates.iter().filter(|server| server.is_live).cloned().collect();
         let refuses_stand_in = self.refuse_stand_ins(&mut live, now);
-        let awaits_history = self.await_history(&mut live, now);
+        let refuses_originals = self.refuse_originals(&mut live, now);
+        let awaits_history = self.await_history(&mut live, now) || refuses_originals;
         let histories: BTreeSet<_> = live.iter().filter_map(|server| server.history).collect();
 
         let mut pin = self.selection.pin;
@@ -185,6 +191,34 @@ impl Selector {
         let is_home = self.home.is_some_and(|home| pin.history == Some(home.history));
         pin.has_rival = is_home || pin.has_rival && self.starting_until.is_some();
         self.selection = Selection { pin, servers: live, is_divided, refuses_stand_in, awaits_history };
+    }
+
+    /// Rule 6. A server that is down keeps the old ID in gossip.
+    fn follow_move(&mut self) {
+        let Pin { history: Some(own), has_rival, .. } = self.selection.pin else { return };
+        let live = self.candidates.iter().filter(|server| server.is_live).filter_map(|server| server.history);
+        let staying = live.clone().filter(|history| *history == own).count();
+        let later = live.filter(|history| succeeds(*history, own)).max_by_key(|history| self.size_of(*history));
+
+        let is_minority = |later: &u64| 2 * staying < self.size_of(own) + self.size_of(*later);
+        let has_chosen = self.home.is_some() || has_rival && self.starting_until.is_some();
+        if let Some(later) = later.filter(|later| !has_chosen && is_minority(later)) {
+            self.selection.pin.history = Some(later);
+            self.saved = None;
+            self.stopped.clear();
+        }
+    }
+
+    /// The wait of rule 6. Returns whether it has removed a server.
+    fn refuse_originals(&mut self, live: &mut Vec<Candidate>, now: Duration) -> bool {
+        let pin = self.selection.pin;
+        let is_original = |it: &Candidate| pin.history.zip(it.history).is_some_and(|(own, other)| succeeds(own, other));
+        let are_alone = live.iter().any(is_original) && live.iter().all(|server| server.history != pin.history);
+
+        self.only_originals_since = are_alone.then(|| self.only_originals_since.unwrap_or(now));
+        let refuses = pin.voters > 0 && self.only_originals_since.is_some_and(|since| now < since + OUTAGE_MAX);
+        live.retain(|server| !(refuses && is_original(server)));
+        refuses
     }
 
     /// The waits of rules 3 and 5. Returns whether it has removed a server.

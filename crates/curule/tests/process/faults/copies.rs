@@ -43,6 +43,7 @@ fn side_by_side(net: &Net, originals: Vec<Server>, clients: &[&Agent]) -> [Vec<S
 
     let originals: Vec<Server> = originals.into_iter().map(start).collect();
     wait_until("the originals serve", || writes(&originals[0].process, "originals"));
+    assert_ne!(history_of(&originals[0]), history_of(&copies[0]));
     [originals, copies]
 }
 
@@ -95,11 +96,7 @@ fn the_returned_original_of_a_sole_voter_is_reported_and_takes_no_client_agent()
 #[test]
 fn a_client_agent_of_the_copies_uses_no_original() {
     in_own_network(|net| {
-        let originals = three(net);
-        wait_until("it has an ID", || history_of(&originals[0]).is_string());
-        let history = history_of(&originals[0]);
-
-        let [originals, copies] = side_by_side(net, originals, &[]);
+        let [originals, copies] = side_by_side(net, three(net), &[]);
         let mut copies = restarted(copies);
 
         // Its original takes the free name.
@@ -119,6 +116,35 @@ fn a_client_agent_of_the_copies_uses_no_original() {
         for server in [&originals[2], &copies[0]] {
             await_cause(&server.process, "", DIFFER, "have the same node ID");
         }
-        assert_eq!(history_of(&copies[0]), history, "client agents would follow this ID to the originals");
+    });
+}
+
+#[test]
+fn a_client_agent_returns_to_the_originals_only_by_an_order() {
+    in_own_network(|net| {
+        let originals = three(net);
+        let node = net.node(9);
+        let home = home_on(&node, "c1", &[&originals[0].node]);
+        let client = home.start_alone();
+
+        let saved = |server: &Server| fs::read_to_string(server.home.data_dir().join("serf/local.snapshot"));
+        let names_client = |server| saved(server).is_ok_and(|text| text.contains("c1"));
+        wait_until("the disks name the client", || originals.iter().all(names_client));
+
+        let [originals, copies] = side_by_side(net, originals, &[&client]);
+        let history = || this(&client)["Member"]["Tags"]["curule_side"].take();
+        wait_until("it has the new ID", || history() == history_of(&copies[0]));
+        drop(copies);
+
+        let join = format!("/v1/agent/join/{}", node.address());
+        wait_within(2 * WAIT_TIMEOUT, "gossip has an original", || {
+            originals[0].process.put(&join, "").send();
+            lists_server_at(&client, &originals[0].node)
+        });
+        home.logged("the servers of this agent's history are off");
+        client.put("/v1/kv/a", "1").status(500);
+
+        client.put(format!("/v1/agent/join/{}", originals[0].node.address()), "").status(200);
+        wait_until("it uses the originals", || has(&client, "originals"));
     });
 }

@@ -6,6 +6,7 @@ mod format_10;
 mod format_11;
 mod format_12;
 mod format_13;
+mod format_14;
 mod format_2;
 mod format_3;
 mod format_4;

@@ -13,6 +13,8 @@ pub(super) mod tests;
 
 use std::net::SocketAddr;
 
+use wire::history_id::succeeds;
+
 use super::PROTOCOL_MAX;
 use super::member::{Member, MemberStatus, TAGS_MAX, Tags, encode_tags};
 use crate::delegate::Node;
@@ -36,6 +38,14 @@ pub enum Side {
     Out,
     /// The voters of one history have the same number.
     Of(u64),
+}
+
+impl Side {
+    /// Whether this is the other history, or has come from it by a move of its voters.
+    #[must_use]
+    fn continues(self, earlier: Side) -> bool {
+        matches!((self, earlier), (Side::Of(new), Side::Of(old)) if new == old || succeeds(new, old))
+    }
 }
 
 impl Identity {
@@ -112,15 +122,17 @@ pub(super) fn outranks<'m>(
         // A server that was replaced has returned.
         _ if claimant.tag("id") != holder.tag("id") => new == own,
         Side::Out => true,
+        // The holder has moved away from the claimant's address.
+        Side::Of(_) if old.continues(new) => false,
         Side::Of(_) => rank(claimant) > rank(holder),
         Side::Unknown => false,
     }
 }
 
-/// Whether both have one node ID, and vote in one history.
-fn is_same_voter(one: &Member, other: &Member) -> bool {
-    let side = Identity::read(&one.tags).side;
-    matches!(side, Side::Of(_)) && side == Identity::read(&other.tags).side && one.tag("id") == other.tag("id")
+/// Whether both have one node ID, and the claimant votes in the history of the known one.
+fn is_same_voter(known: &Member, claimant: &Member) -> bool {
+    let [old, new] = [known, claimant].map(|member| Identity::read(&member.tags).side);
+    new.continues(old) && known.tag("id") == claimant.tag("id")
 }
 
 fn is_server(member: &Member) -> bool {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::merge::{check_list, check_rumour, to_reconnect};
-use super::{CLUSTER_TAG, Identity, SIDE_TAG, Side, outranks};
+use super::{CLUSTER_TAG, Identity, SIDE_TAG, Side, is_same_voter, outranks};
 use crate::serf::consul::{AgentTags, PoolKind, ServerTags, server_tags};
 use crate::serf::member::{Member, MemberStatus, Tags};
 
@@ -121,6 +121,15 @@ fn retry_join_decides_between_a_server_and_its_copy() {
 
     assert!(wins(&original, &copy, &[original.address]) && !wins(&copy, &original, &[original.address]));
     assert!(!wins(&original, &copy, &[]));
+}
+
+#[test]
+fn a_name_follows_a_move_of_the_voters_and_does_not_go_back() {
+    let original = member("A:1:5");
+    let moved = Member { address: member("z").address, ..member("A:1:ffff") };
+
+    assert!(is_same_voter(&original, &moved) && !is_same_voter(&moved, &original));
+    assert!(!outranks(&original, &moved, Side::Of(5), &[original.address], [].iter()));
 }
 
 #[test]

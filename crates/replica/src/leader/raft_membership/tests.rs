@@ -45,6 +45,7 @@ impl Watch {
                     None => "an old entry is removed".to_owned(),
                 }
             }
+            Step::Change(Change::Relocate(_)) => unreachable!("another module decides that"),
             Step::ForceLeave(name) => format!("{name} leaves"),
         };
         if let Step::ForceLeave(name) = &step {
