@@ -6,7 +6,7 @@
 //! Invariants: in doubt, an entry is a client's write.
 
 use raft::eraftpb::EntryType;
-use state::acl::AclCommand;
+use state::acl::{AclCommand, duty};
 use state::ca::CaCommand;
 use state::catalog::{DeregisterRequest, NodeService, RegisterRequest, SERF_HEALTH};
 use state::health::{CRITICAL, external};
@@ -45,6 +45,7 @@ fn is_clients_write(command: &Command, state: &State, wall: GoTime) -> bool {
         Command::Acl(AclCommand::TokenDelete(request)) => {
             request.token_ids.iter().filter_map(|id| state.acl_token(id)).any(|token| !token.is_expired(wall))
         }
+        Command::Acl(command) => !duty::is_setup(command, state),
         Command::Txn(request) => !is_external_result(&request.ops, state),
         _ => true,
     }
@@ -171,7 +172,8 @@ mod tests {
     use state::{Command, Index, State};
     use wire::time::GoTime;
 
-    use super::is_clients_write;
+    use super::{duty, is_clients_write};
+    use crate::codec;
 
     fn register(node: &str, service: Option<&str>, check: Option<&str>) -> Command {
         let usual = NodeService { weights: Some(Default::default()), ..NodeService::default() };
@@ -205,6 +207,23 @@ mod tests {
         assert!(!is_write(vec![update("db:1")]));
         assert!(is_write(vec![update("db:2")]));
         assert!(is_write(vec![update("db:1"), Op { kv: Some(Default::default()), ..Op::default() }]));
+    }
+
+    #[test]
+    fn the_setup_of_acls_is_no_write_but_a_later_change_is() {
+        let secret = acl::Secret::new("11111111-0000-4000-8000-000000000001");
+        let accessor = "22222222-0000-4000-8000-000000000001";
+        let mut state = State::default();
+
+        for index in 1..=3 {
+            let mut command = Command::Acl(duty::next_acl_task(&state, &secret, accessor, GoTime::default()).unwrap());
+            command.prepare(&state).unwrap();
+            let logged = codec::decode(&codec::encode(&command).unwrap()).unwrap().unwrap();
+
+            assert!(!is_clients_write(&logged, &state, GoTime::default()), "step {index}");
+            state.apply(Index(index), command);
+            assert!(is_clients_write(&logged, &state, GoTime::default()), "step {index} again");
+        }
     }
 
     #[test]

@@ -13,6 +13,7 @@ use crate::{Index, State};
 
 /// The maximum number of tokens deleted in one log entry.
 const EXPIRED_BATCH_MAX: usize = 4096;
+const INITIAL_DESCRIPTION: &str = "Initial Management Token";
 
 /// The command that updates the built-in policies to this version's, if needed. Runs in every datacenter.
 #[must_use]
@@ -35,7 +36,7 @@ pub fn next_acl_task(
     }
     let secret = initial_management;
     if !secret.is_empty() && !secret.is_placeholder() && state.acl.stored_token_by_secret(secret.expose()).is_none() {
-        let token = Token::management(fresh_accessor, secret.clone(), "Initial Management Token", now);
+        let token = Token::management(fresh_accessor, secret.clone(), INITIAL_DESCRIPTION, now);
         return Some(match state.acl_bootstrapped() {
             None => AclCommand::Bootstrap(Box::new(TokenBootstrap { token, reset_index: Index(0) })),
             Some(_) => set(token),
@@ -43,6 +44,26 @@ pub fn next_acl_task(
     }
     let known = state.acl.stored_token_by_secret(ANONYMOUS_SECRET).is_some();
     (!known).then(|| set(anonymous(now)))
+}
+
+/// Whether the first leader of a cluster writes this command by itself. A client's bootstrap has another description.
+#[must_use]
+pub fn is_setup(command: &AclCommand, state: &State) -> bool {
+    let is_missing_anonymous = |token: &Token| {
+        token.secret_id.expose() == ANONYMOUS_SECRET && state.acl.stored_token_by_secret(ANONYMOUS_SECRET).is_none()
+    };
+
+    match command {
+        AclCommand::PolicySet(request) => {
+            request.policies.iter().all(|new| builtin().iter().any(|it| it.id == new.id))
+                && builtin_policies(state).is_some()
+        }
+        AclCommand::Bootstrap(request) => {
+            request.token.description == INITIAL_DESCRIPTION && state.acl_bootstrapped().is_none()
+        }
+        AclCommand::TokenSet(request) => request.tokens.iter().all(is_missing_anonymous),
+        _ => false,
+    }
 }
 
 fn set(token: Token) -> AclCommand {
