@@ -24,7 +24,8 @@ fn side_by_side(net: &Net, originals: Vec<Server>, clients: &[&Agent]) -> [Vec<S
 
     let nodes: Vec<Node> = (4..).take(originals.len()).map(|number| net.node(number)).collect();
     let copy_of = |(at, (_, original)): (usize, &(Node, Home))| {
-        let home = home_on(&nodes[at], &format!("s{at}"), &[&nodes[0]]).flag("-server");
+        // Gossip passes no refused address on. A copy that joined only one other would hear of the third after a minute.
+        let home = home_on(&nodes[at], &format!("s{at}"), &Vec::from_iter(&nodes)).flag("-server");
         copy(&original.data_dir().join("."), &home.data_dir());
         home
     };

@@ -534,6 +534,9 @@ fn a_wiped_server_gets_no_write_while_a_second_one_is_down() {
         let wiped =
             home_on(&lost.node, "wiped").flag("-server").flag("-bootstrap-expect=1").flag("-serf-lan-port=9301");
         let stray = wiped.start();
+
+        // A write that a leader has taken is repeated for a minute.
+        wait_until("the survivor does not lead", || !leads(&&servers[0]));
         client.signal(Signal::SIGCONT);
 
         // The second server has just fallen silent, so a write may be held for 28 s.
