@@ -36,8 +36,8 @@ fn describe_twins(one: &str, other: &str) -> String {
     format!(
         "the servers at {one} and {other} have the same node ID, so one runs on a copied disk. Each has a leader, and may \
          have writes that the other lacks. Stop either all copies or all originals, and save their data with \
-         `curule snapshot extract DATA_DIR discarded.snap`. Then run `curule join` with a remaining server on the client \
-         agents that have used them"
+         `curule snapshot extract DATA_DIR discarded.snap`. If a client agent has no servers after a minute, run \
+         `curule join` on it"
     )
 }
 

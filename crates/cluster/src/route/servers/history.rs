@@ -6,7 +6,7 @@
 //!    ordered a join and none has a leader. If one has had a leader, the agent waits for it during a short outage.
 //! 4. An agent that has had several servers waits for them, before it uses an empty one that leads alone.
 //! 5. A starting agent waits for its history too. Another one of its cluster may be a copy, or have old data.
-//! 6. After a move, it takes the new ID once only a minority is live with the old one. It waits before it returns to that.
+//! 6. After a move, it takes the new ID once only a minority is live with the old one.
 //!
 //! Not here: the same check on a new connection, before gossip can tell (`strays.rs`).
 
@@ -103,8 +103,6 @@ pub(super) struct Selector {
     /// When the operator has ordered a join. A pong with a leader ends that.
     ordered_at: Option<Duration>,
     stand_in_since: Option<Duration>,
-    /// Since when only servers from before a move are live.
-    only_originals_since: Option<Duration>,
 }
 
 impl Selector {
@@ -161,8 +159,7 @@ impl Selector {
         let abandoned = self.selection.pin.history.filter(|_| self.is_abandoned(now));
         let mut live: Vec<_> = self.candidates.iter().filter(|server| server.is_live).cloned().collect();
         let refuses_stand_in = self.refuse_stand_ins(&mut live, now);
-        let refuses_originals = self.refuse_originals(&mut live, now);
-        let awaits_history = self.await_history(&mut live, now) || refuses_originals;
+        let awaits_history = self.await_history(&mut live, now);
         let histories: BTreeSet<_> = live.iter().filter_map(|server| server.history).collect();
 
         let mut pin = self.selection.pin;
@@ -207,18 +204,6 @@ impl Selector {
             self.saved = None;
             self.stopped.clear();
         }
-    }
-
-    /// The wait of rule 6. Returns whether it has removed a server.
-    fn refuse_originals(&mut self, live: &mut Vec<Candidate>, now: Duration) -> bool {
-        let pin = self.selection.pin;
-        let is_original = |it: &Candidate| pin.history.zip(it.history).is_some_and(|(own, other)| succeeds(own, other));
-        let are_alone = live.iter().any(is_original) && live.iter().all(|server| server.history != pin.history);
-
-        self.only_originals_since = are_alone.then(|| self.only_originals_since.unwrap_or(now));
-        let refuses = pin.voters > 0 && self.only_originals_since.is_some_and(|since| now < since + OUTAGE_MAX);
-        live.retain(|server| !(refuses && is_original(server)));
-        refuses
     }
 
     /// The waits of rules 3 and 5. Returns whether it has removed a server.

@@ -121,7 +121,7 @@ fn a_client_agent_of_the_copies_uses_no_original() {
 }
 
 #[test]
-fn a_client_agent_returns_to_the_originals_only_by_an_order() {
+fn a_client_agent_returns_to_the_originals_once_the_copies_have_stopped() {
     in_own_network(|net| {
         let originals = three(net);
         let node = net.node(9);
@@ -135,6 +135,7 @@ fn a_client_agent_returns_to_the_originals_only_by_an_order() {
         let [originals, copies] = side_by_side(net, originals, &[&client]);
         let history = || this(&client)["Member"]["Tags"]["curule_side"].take();
         wait_until("it has the new ID", || history() == history_of(&copies[0]));
+        assert!(has(&client, "copies"));
         drop(copies);
 
         let join = format!("/v1/agent/join/{}", node.address());
@@ -142,10 +143,6 @@ fn a_client_agent_returns_to_the_originals_only_by_an_order() {
             originals[0].process.put(&join, "").send();
             lists_server_at(&client, &originals[0].node)
         });
-        home.logged("the servers of this agent's history are off");
-        client.put("/v1/kv/a", "1").status(500);
-
-        client.put(format!("/v1/agent/join/{}", originals[0].node.address()), "").status(200);
         wait_until("it uses the originals", || has(&client, "originals"));
     });
 }

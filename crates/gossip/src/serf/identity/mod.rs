@@ -86,14 +86,21 @@ fn is_live(member: &Member) -> bool {
 }
 
 /// A voter counts as moved if no server answers at its known address. `answers` tells that by name.
+///
+/// It moves back to an earlier ID only once all servers have failed. A mere suspicion may come from the gossip of
+/// returned originals, which lack the later writes.
 pub(super) fn has_moved<'m>(
     known: &Member,
     claimant: &Node,
     mut members: impl Iterator<Item = &'m Member>,
     answers: &dyn Fn(&str) -> bool,
 ) -> bool {
-    is_same_voter(known, &Member::candidate(claimant))
-        && !members.any(|member| is_server(member) && answers(&member.name))
+    let claimant = Member::candidate(claimant);
+    if is_same_voter(known, &claimant) {
+        !members.any(|member| is_server(member) && answers(&member.name))
+    } else {
+        is_same_voter(&claimant, known) && !members.any(is_live_server)
+    }
 }
 
 /// Whether a voter takes its name from a server of another history, such as a copy that got it during a reboot.
@@ -129,10 +136,10 @@ pub(super) fn outranks<'m>(
     }
 }
 
-/// Whether both have one node ID, and the claimant votes in the history of the known one.
-fn is_same_voter(known: &Member, claimant: &Member) -> bool {
-    let [old, new] = [known, claimant].map(|member| Identity::read(&member.tags).side);
-    new.continues(old) && known.tag("id") == claimant.tag("id")
+/// Whether both have one node ID, and the later one votes in the history of the earlier one.
+fn is_same_voter(earlier: &Member, later: &Member) -> bool {
+    let [old, new] = [earlier, later].map(|member| Identity::read(&member.tags).side);
+    new.continues(old) && earlier.tag("id") == later.tag("id")
 }
 
 fn is_server(member: &Member) -> bool {

@@ -124,7 +124,7 @@ fn retry_join_decides_between_a_server_and_its_copy() {
 }
 
 #[test]
-fn a_name_follows_a_move_of_the_voters_and_does_not_go_back() {
+fn a_name_follows_a_move_of_the_voters_and_is_not_taken_back() {
     let original = member("A:1:5");
     let moved = Member { address: member("z").address, ..member("A:1:ffff") };
 

@@ -210,21 +210,3 @@ fn it_takes_the_id_of_a_move_once_a_minority_has_the_old_one() {
     assert_eq!(agent.sees("A:1:5000 B:1:5000 C:1:5"), "AB");
     assert_eq!(agent.sees("A:1:9000 !B:1:5000 C:1:5000"), "A");
 }
-
-#[test]
-fn it_returns_to_the_originals_only_after_a_wait_or_an_order() {
-    let moved = || {
-        let mut agent = Agent::default();
-        agent.sees("A:1:5000");
-        agent
-    };
-
-    for mut agent in [moved(), moved().restarted()] {
-        assert_eq!(agent.sees("A:1:5"), "");
-        assert_eq!(agent.after(OUTAGE_MAX + STARTING), "A");
-    }
-
-    let mut agent = moved();
-    agent.selector.obey_join(agent.now);
-    assert_eq!(agent.sees("A:1:5"), "A");
-}
