@@ -6,7 +6,8 @@
 //!    ordered a join and none has a leader. If one has had a leader, the agent waits for it during a short outage.
 //! 4. An agent that has had several servers waits for them, before it uses an empty one that leads alone.
 //! 5. A starting agent waits for its history too. Another one of its cluster may be a copy, or have old data.
-//! 6. After a move, it takes the new ID once only a minority is live with the old one.
+//! 6. It uses moved servers too, until one with the old ID names a leader. It takes the new ID once only a minority is live
+//!    with the old one.
 //!
 //! Not here: the same check on a new connection, before gossip can tell (`strays.rs`).
 
@@ -129,7 +130,7 @@ impl Selector {
 
     pub(super) fn take_reply(&mut self, server: SocketAddr, reply: Reply, now: Duration) {
         let Selection { pin, servers, is_divided: true, .. } = &self.selection else { return };
-        if !servers.iter().any(|used| used.address == server) {
+        if !servers.iter().any(|used| used.address == server && used.history == pin.history) {
             return;
         }
 
@@ -166,7 +167,8 @@ impl Selector {
         if let Some(history) = self.best(&live, abandoned) {
             let cluster = live.iter().filter(|it| it.history == Some(history)).find_map(|it| it.cluster);
             let is_foreign = |it: &Candidate| cluster.zip(it.cluster).is_some_and(|(ours, theirs)| ours != theirs);
-            live.retain(|it| it.history == Some(history) || histories.len() == 1 && !is_foreign(it));
+            let has_moved = |it: &Candidate| !self.has_chosen() && it.history.is_some_and(|id| succeeds(id, history));
+            live.retain(|it| it.history == Some(history) || has_moved(it) || histories.len() == 1 && !is_foreign(it));
 
             pin.history = Some(history);
             pin.voters = self.size_of(history);
@@ -190,16 +192,20 @@ impl Selector {
         self.selection = Selection { pin, servers: live, is_divided, refuses_stand_in, awaits_history };
     }
 
+    /// Whether the own history has served beside another.
+    fn has_chosen(&self) -> bool {
+        self.home.is_some() || self.selection.pin.has_rival && self.starting_until.is_some()
+    }
+
     /// Rule 6. A server that is down keeps the old ID in gossip.
     fn follow_move(&mut self) {
-        let Pin { history: Some(own), has_rival, .. } = self.selection.pin else { return };
+        let Some(own) = self.selection.pin.history else { return };
         let live = self.candidates.iter().filter(|server| server.is_live).filter_map(|server| server.history);
         let staying = live.clone().filter(|history| *history == own).count();
         let later = live.filter(|history| succeeds(*history, own)).max_by_key(|history| self.size_of(*history));
 
         let is_minority = |later: &u64| 2 * staying < self.size_of(own) + self.size_of(*later);
-        let has_chosen = self.home.is_some() || has_rival && self.starting_until.is_some();
-        if let Some(later) = later.filter(|later| !has_chosen && is_minority(later)) {
+        if let Some(later) = later.filter(|later| !self.has_chosen() && is_minority(later)) {
             self.selection.pin.history = Some(later);
             self.saved = None;
             self.stopped.clear();

@@ -206,7 +206,17 @@ fn it_takes_the_id_of_a_move_once_a_minority_has_the_old_one() {
     let mut agent = Agent::default();
     assert_eq!(agent.sees("A:1:5 B:1:5 C:1:5"), "ABC");
 
-    assert_eq!(agent.sees("A:1:5000 B:1:5 C:1:5"), "BC");
+    assert_eq!(agent.sees("A:1:5000 B:1:5 C:1:5"), "ABC");
     assert_eq!(agent.sees("A:1:5000 B:1:5000 C:1:5"), "AB");
     assert_eq!(agent.sees("A:1:9000 !B:1:5000 C:1:5000"), "A");
+}
+
+#[test]
+fn a_moved_server_with_a_new_name_is_used_unless_its_original_serves() {
+    let mut agent = Agent::default();
+    agent.sees("A:1:5");
+    assert_eq!(agent.sees("A:1:5 B:1:5000"), "AB");
+
+    assert_eq!(agent.hears("B", Reply::Pong { leader: Some(address("B")) }), "AB");
+    assert_eq!(agent.hears("A", Reply::Pong { leader: Some(address("A")) }), "A");
 }
