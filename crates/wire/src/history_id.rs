@@ -22,6 +22,12 @@ pub fn succeeds(later: u64, earlier: u64) -> bool {
     (STEP_MIN..STEP_MAX).contains(&later.wrapping_sub(earlier))
 }
 
+/// Whether both IDs are of one history, and `later` is not from an earlier move.
+#[must_use]
+pub fn continues(later: u64, earlier: u64) -> bool {
+    later == earlier || succeeds(later, earlier)
+}
+
 #[cfg(test)]
 mod tests {
     use super::{GoTime, next_offset, succeeds};

@@ -269,7 +269,7 @@ async fn peers(call: Call) -> Result<Vec<String>, Error> {
     let own_side = call.server().position().borrow().identity.side;
     let expected = call.read::<PeersQuestion>().unwrap_or_default().side;
     let is_other = |expected| match own_side {
-        Side::Of(own) => own != expected && !wire::history_id::succeeds(own, expected),
+        Side::Of(own) => !wire::history_id::continues(own, expected),
         Side::Out => true,
         Side::Unknown => false,
     };

@@ -13,11 +13,10 @@ pub(super) mod tests;
 
 use std::net::SocketAddr;
 
-use wire::history_id::succeeds;
+use wire::history_id;
 
 use super::PROTOCOL_MAX;
 use super::member::{Member, MemberStatus, TAGS_MAX, Tags, encode_tags};
-use crate::delegate::Node;
 
 const CLUSTER_TAG: &str = "curule_cluster";
 const SIDE_TAG: &str = "curule_side";
@@ -44,7 +43,7 @@ impl Side {
     /// Whether this is the other history, or has come from it by a move of its voters.
     #[must_use]
     fn continues(self, earlier: Side) -> bool {
-        matches!((self, earlier), (Side::Of(new), Side::Of(old)) if new == old || succeeds(new, old))
+        matches!((self, earlier), (Side::Of(new), Side::Of(old)) if history_id::continues(new, old))
     }
 }
 
@@ -91,15 +90,14 @@ fn is_live(member: &Member) -> bool {
 /// returned originals, which lack the later writes.
 pub(super) fn has_moved<'m>(
     known: &Member,
-    claimant: &Node,
+    claimant: &Member,
     mut members: impl Iterator<Item = &'m Member>,
     answers: &dyn Fn(&str) -> bool,
 ) -> bool {
-    let claimant = Member::candidate(claimant);
-    if is_same_voter(known, &claimant) {
+    if is_same_voter(known, claimant) {
         !members.any(|member| is_server(member) && answers(&member.name))
     } else {
-        is_same_voter(&claimant, known) && !members.any(is_live_server)
+        is_same_voter(claimant, known) && !members.any(is_live_server)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::merge::{check_list, check_rumour, to_reconnect};
-use super::{CLUSTER_TAG, Identity, SIDE_TAG, Side, is_same_voter, outranks};
+use super::{CLUSTER_TAG, Identity, SIDE_TAG, Side, has_moved, is_same_voter, outranks};
 use crate::serf::consul::{AgentTags, PoolKind, ServerTags, server_tags};
 use crate::serf::member::{Member, MemberStatus, Tags};
 
@@ -130,6 +130,12 @@ fn a_name_follows_a_move_of_the_voters_and_is_not_taken_back() {
 
     assert!(is_same_voter(&original, &moved) && !is_same_voter(&moved, &original));
     assert!(!outranks(&original, &moved, Side::Of(5), &[original.address], [].iter()));
+}
+
+#[test]
+fn a_voter_returns_to_an_earlier_id_only_once_all_servers_have_failed() {
+    let returns = |members: &str| has_moved(&member("A:1:ffff"), &member("A:1:5"), pool(members).iter(), &|_| false);
+    assert_eq!(["!A:1:ffff B:1:ffff", "!A:1:ffff !B:1:ffff c"].map(returns), [false, true]);
 }
 
 #[test]

@@ -137,7 +137,9 @@ impl Delegate for Pool {
 
     fn may_move_early(&self, claimant: &Node, answers: &dyn Fn(&str) -> bool) -> bool {
         let known = self.roster.get(&claimant.name);
-        known.is_some_and(|known| identity::has_moved(known, claimant, self.roster.members(), answers))
+        known.is_some_and(|known| {
+            identity::has_moved(known, &Member::candidate(claimant), self.roster.members(), answers)
+        })
     }
 
     fn outranks_holder(&self, claimant: &Node) -> bool {
