@@ -125,7 +125,6 @@ impl Selector {
         self.selection.pin.voters = 0;
         self.ordered_at = Some(now);
         self.starting_until = None;
-        self.home.take_if(|_| self.selection.servers.is_empty());
     }
 
     pub(super) fn take_reply(&mut self, server: SocketAddr, reply: Reply, now: Duration) {
@@ -157,7 +156,11 @@ impl Selector {
         self.home = self.home.filter(|home| now <= home.until && self.size_of(home.history) >= home.servers);
         self.follow_move();
 
-        let abandoned = self.selection.pin.history.filter(|_| self.is_abandoned(now));
+        // The own servers may have failed since the order. Then it still ends the wait for them.
+        let is_ordered = self.ordered_at.take_if(|at| *at + ELECTION_MAX <= now).is_some();
+        self.home.take_if(|_| is_ordered || self.ordered_at.is_some() && self.selection.servers.is_empty());
+
+        let abandoned = self.selection.pin.history.filter(|_| self.is_abandoned(is_ordered));
         let mut live: Vec<_> = self.candidates.iter().filter(|server| server.is_live).cloned().collect();
         let refuses_stand_in = self.refuse_stand_ins(&mut live, now);
         let awaits_history = self.await_history(&mut live, now);
@@ -239,11 +242,9 @@ impl Selector {
     }
 
     /// Rule 3.
-    fn is_abandoned(&mut self, now: Duration) -> bool {
+    fn is_abandoned(&self, is_ordered: bool) -> bool {
         let Selection { pin, servers, is_divided, .. } = &self.selection;
         let has_stopped = !pin.has_rival && servers.iter().all(|server| self.stopped.contains(&server.address));
-        let is_ordered = self.ordered_at.take_if(|at| *at + ELECTION_MAX <= now).is_some();
-
         *is_divided && (has_stopped || is_ordered)
     }
 

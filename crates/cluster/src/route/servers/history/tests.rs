@@ -183,6 +183,19 @@ fn a_join_wins_unless_the_own_history_has_a_leader() {
 }
 
 #[test]
+fn a_join_before_gossip_gives_up_the_own_servers_ends_the_wait_for_them() {
+    for pause in [Duration::ZERO, ELECTION_MAX] {
+        let mut agent = follows(&[("A:1:5", "A"), ("A:1:5 B:1:6", "A")]);
+        agent.hears("A", leads());
+        agent.selector.obey_join(agent.now);
+        assert_eq!(agent.after(Duration::ZERO), "A");
+
+        agent.sees("!A:1:5 B:1:6");
+        assert_eq!(agent.after(pause), "B");
+    }
+}
+
+#[test]
 fn an_agent_that_has_had_several_servers_waits_before_it_uses_an_empty_one() {
     let waiting = || {
         let mut agent = follows(&[("A:1:5 B:1:5 C:1:5", "ABC"), ("A:1:5 !B:1:5 !C:1:5", "A")]).restarted();
