@@ -121,6 +121,8 @@ pub struct Process {
     pub renewal_fault: String,
     /// A client agent answers discovery reads from its memory.
     pub answers_offline: bool,
+    /// Why this client agent does not use the servers that run; empty if it does.
+    pub server_refusal: String,
     pub saved_answers_age_seconds: Option<u64>,
     pub check_runs: CheckRuns,
 }

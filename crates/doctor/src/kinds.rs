@@ -80,6 +80,7 @@ pub const ALL: &[&Kind] = &[
     &PACKET_LOSS,
     &DUPLICATE_NODE,
     &OFFLINE_DISCOVERY,
+    &AWAITING_HISTORY,
     &CLIENTS_FAILED,
     &CLIENTS_REPORT,
     &AGENTS_NOT_SYNCED,
@@ -489,6 +490,16 @@ pub(crate) const OFFLINE_DISCOVERY: Kind = Kind {
     summary: "A client agent answers discovery from what it last saw",
     remedy: "Bring the servers back. Until then, new instances and names that it has not seen cannot be found.",
     manual: "docs/cluster/without-servers.md#what-works",
+    is_logged_elsewhere: true,
+};
+
+pub(crate) const AWAITING_HISTORY: Kind = Kind {
+    code: "awaiting_history",
+    severity: Critical,
+    summary: "A client agent waits for its own servers, and does not use the others",
+    remedy: "Start its own servers. If they are gone, run `join` on this agent with the address of a server that \
+             stays. Otherwise it takes the others after 5 minutes.",
+    manual: "docs/cluster/histories.md#client-agents",
     is_logged_elsewhere: true,
 };
 

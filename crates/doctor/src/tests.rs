@@ -370,6 +370,11 @@ fn agents_name_their_own_faults() {
     check("", |facts| facts.client.as_mut().unwrap().process.late_probes = 4);
     check("duplicate_node@c1", |facts| facts.client.as_mut().unwrap().process.doubles = vec!["a clone".into()]);
     check("offline_discovery@c1", |facts| facts.client.as_mut().unwrap().process.answers_offline = true);
+    check("awaiting_history@c1 reload_failed@c1", |facts| {
+        let server_refusal = "an empty server leads alone".into();
+        let process = Process { server_refusal, answers_offline: true, has_failed_reload: true, ..Process::default() };
+        facts.client.as_mut().unwrap().process = process;
+    });
     check("reload_failed@s2 log_blocked@s2 registrations_not_stored@s2 packet_loss@s2", |facts| {
         let (blocked_logs, storage_fault) = (vec!["file".into()], "no space".into());
         let process =

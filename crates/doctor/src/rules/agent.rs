@@ -60,6 +60,7 @@ fn is_resting(server: &Server) -> bool {
 fn check_process(node: &str, process: &Process, report: &mut Report) {
     let Process {
         saved_answers_age_seconds: _,
+        server_refusal: _,
         has_failed_reload,
         blocked_logs,
         storage_fault,

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use super::history_table;
 use crate::facts::Facts;
 use crate::kinds::{
-    AWAITING_REPAIR, HISTORIES_DIFFER, Kind, NO_LEADER, PEER_UNREACHABLE, QUORUM_LOST, SERVER_BEHIND, SERVER_DOWN,
-    SERVER_LEFT_OUT, SERVER_NOT_MEMBER, SEVERAL_LEADERS, STATE_DIVERGED, TOO_FEW_SERVERS,
+    AWAITING_HISTORY, AWAITING_REPAIR, HISTORIES_DIFFER, Kind, NO_LEADER, OFFLINE_DISCOVERY, PEER_UNREACHABLE,
+    QUORUM_LOST, SERVER_BEHIND, SERVER_DOWN, SERVER_LEFT_OUT, SERVER_NOT_MEMBER, SEVERAL_LEADERS, STATE_DIVERGED,
+    TOO_FEW_SERVERS,
 };
 use crate::{Finding, Report};
 
@@ -37,6 +38,15 @@ pub(super) fn check_left_out(facts: &Facts, report: &mut Report) {
     for name in names {
         report.add(&SERVER_LEFT_OUT, name, LEFT_OUT);
     }
+}
+
+/// A waiting client agent uses no server. Its other findings would say that none runs.
+pub(super) fn check_waiting_client(facts: &Facts, report: &mut Report) {
+    let Some(own) = facts.client.as_ref().filter(|own| !own.process.server_refusal.is_empty()) else { return };
+
+    report.findings.retain(|finding| finding.code != OFFLINE_DISCOVERY.code);
+    report.add(&AWAITING_HISTORY, &facts.node, &own.process.server_refusal);
+    report.findings.rotate_right(1);
 }
 
 /// Call it after the other rules.

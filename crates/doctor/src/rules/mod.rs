@@ -64,6 +64,7 @@ pub fn examine(facts: &Facts) -> Report {
     clocks::check(facts, &mut report);
     clients::check(facts, &mut report);
     histories::check_left_out(facts, &mut report);
+    histories::check_waiting_client(facts, &mut report);
     histories::put_first(facts, &mut report);
 
     report.findings.sort_by_key(|finding| Reverse(finding.severity));

@@ -8,7 +8,7 @@ use std::time::Duration;
 use acl::{Authorizer, Need, Resource, Secret};
 use cluster::rpc::audit::Protocol;
 use cluster::serve::Call;
-use cluster::{Error, Features, LocalServer, MethodSpec};
+use cluster::{Error, Features, LocalServer, MethodSpec, Servers};
 use doctor::Unchecked;
 use doctor::facts::{AgentFacts, Certificate, Peer, Process, ServerFacts, Token, Trouble};
 use futures_util::future::join_all;
@@ -82,6 +82,7 @@ impl Agent {
             blocked_logs: blocked.into_iter().map(str::to_owned).collect(),
             storage_fault: self.shared.writer.as_ref().and_then(Writer::fault).unwrap_or_default(),
             answers_offline: self.cluster().is_in_outage(),
+            server_refusal: self.cluster().servers().and_then(server_refusal).unwrap_or_default().to_owned(),
             saved_answers_age_seconds: self.age_of_saved_answers().map(|age| age.as_secs()),
             check_runs: self.shared.runners.attempts.recent(),
             late_probes: self.late_probes().await.unwrap_or(0),
@@ -151,6 +152,15 @@ impl Agent {
         };
         files.certificates.iter().for_each(|certificate| add(&certificate.name, &certificate.validity, false));
         facts.unchecked.extend(files.unreadable.iter().map(|(key, reason)| unchecked(key, reason)));
+    }
+}
+
+fn server_refusal(servers: &Servers) -> Option<&'static str> {
+    match servers.selection() {
+        selection if !selection.servers.is_empty() => None,
+        selection if selection.awaits_history => Some("the servers of its history are off, and another history runs"),
+        selection if selection.refuses_stand_in => Some("it has had several servers, and now an empty one leads alone"),
+        _ => None,
     }
 }
 

@@ -124,6 +124,11 @@ impl Servers {
         self.0.vetter.successor.subscribe()
     }
 
+    #[must_use]
+    pub fn selection(&self) -> Selection {
+        self.0.selection.borrow().clone()
+    }
+
     pub(crate) fn expected(&self) -> Expected {
         let Pin { history, voters, .. } = self.0.selection.borrow().pin;
         Expected { servers: self.addresses(|_| true), history, refuses_stand_in: voters > 1 }

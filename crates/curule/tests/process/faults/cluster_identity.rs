@@ -9,6 +9,7 @@ use nix::sys::signal::Signal;
 use serde_json::json;
 
 use crate::clusters::datacenters;
+use crate::faults::discarding::await_cause;
 use crate::fixture::{FAST, Fixture, Member, client, client_home, lan, leading, server, server_home, settle};
 use crate::harness::{Home, Process, assert_throughout, wait_until};
 
@@ -302,6 +303,7 @@ fn the_larger_side_gets_new_servers_and_its_agents_wait_for_it() {
 
     home.logged("It waits 5 minutes before it uses another history");
     assert_eq!(known_servers(&agent), "0");
+    await_cause(&agent, "", "awaiting_history", "another history runs");
     signal(Signal::SIGCONT);
     wait_until("it returns", || {
         join(&agent, &large[0].1);

@@ -4,6 +4,7 @@ use std::fs;
 
 use conformance::Agent;
 
+use crate::faults::discarding::await_cause;
 use crate::faults::upkeep::{Server, three, voters, writes};
 use crate::fixture::{FAST, Fixture, client, lan, leading, server, this};
 use crate::harness::{Home, wait_until};
@@ -102,6 +103,7 @@ fn a_client_agent_does_not_write_to_an_empty_server_that_stands_in_for_three() {
         let agent = home.start_alone();
         home.logged("an empty server leads alone");
         assert!(!writes(&agent, "lost"));
+        await_cause(&agent, "", "awaiting_history", "an empty one leads alone");
 
         let _others: Vec<_> = stopped.iter().map(|(_, home)| home.start_alone()).collect();
         wait_until("all have the old data", || has(&agent, "kept") && has(&stand_in, "kept"));
