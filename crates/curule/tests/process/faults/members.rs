@@ -742,7 +742,7 @@ fn a_backup_that_is_restored_at_a_servers_address_expels_no_running_server() {
     let restored = Founder { agent: machine.start(), host: machine, token: founder.token.clone() };
     wait_until("it takes writes", || restored.order(&["kv", "put", "a", "1"]).is_ok());
 
-    // The others ask an absent server every 5 s. Raft's connections are refused with the same words.
+    // The others ask an absent server every 5 s.
     let takes_writes = || founder.order(&["kv", "put", "a", "1"]).is_ok();
     assert_throughout(Duration::from_secs(7), "the others take writes", takes_writes);
 }
