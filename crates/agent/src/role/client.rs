@@ -66,7 +66,7 @@ impl Agent {
     }
 
     /// Rebuilt servers do not know this agent, and answer its probes. It would keep their old identity for a minute, and
-    /// follow any old server that returns.
+    /// follow any old server that returns. With another gossip key, the join fails.
     async fn greet_successors(&self, servers: &Servers) {
         let mut successors = servers.successors();
         while successors.changed().await.is_ok() {
@@ -77,8 +77,7 @@ impl Agent {
             let is_successor =
                 |member: &&Member| consul::server(member).is_some_and(|it| Some(it.address) == successor);
             if let Some(member) = members.iter().find(is_successor) {
-                // The next push/pull does the same.
-                let _ = self.join(&[member.address.to_string()], false).await;
+                servers.note_join(self.join_lan(&member.address.to_string()).await.is_ok());
                 tokio::time::sleep(PROBE_INTERVAL).await;
             }
         }

@@ -118,10 +118,15 @@ impl Servers {
         self.0.selection.send_modify(|selection| selection.pin.history = history);
     }
 
-    /// Changes when a server turns out to have replaced the expected history.
+    /// Changes when a server may have replaced the expected history. Join it, and call [`Servers::note_join`].
     #[must_use]
     pub fn successors(&self) -> watch::Receiver<Option<SocketAddr>> {
-        self.0.vetter.successor.subscribe()
+        self.0.vetter.successors.last.subscribe()
+    }
+
+    /// Calls wait for this, before they go to a successor.
+    pub fn note_join(&self, has_joined: bool) {
+        self.0.vetter.successors.has_joined.send_replace(has_joined);
     }
 
     #[must_use]
@@ -131,7 +136,8 @@ impl Servers {
 
     pub(crate) fn expected(&self) -> Expected {
         let Pin { history, voters, .. } = self.0.selection.borrow().pin;
-        Expected { servers: self.addresses(|_| true), history, refuses_stand_in: voters > 1 }
+        let servers = self.addresses(|_| true);
+        Expected { servers, history, refuses_stand_in: voters > 1, joins_successor: history.is_some() }
     }
 
     pub(crate) fn vetter(&self) -> &Vetter {

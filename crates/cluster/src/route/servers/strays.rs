@@ -2,6 +2,9 @@
 //!
 //! Such a server may lead alone at its old address. So each new connection begins with a question for Raft's peers.
 //! The question names the caller's history. A server with another one answers that it has no peers.
+//!
+//! If no server has that history, they were rebuilt, or another cluster has taken their addresses. A client agent then
+//! uses them only if they let it join their gossip pool.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -17,11 +20,13 @@ use wire::msgpack;
 use crate::Error;
 use crate::rpc::{self, RpcClient};
 
-/// A single server has no others to compare it with.
+/// Without a history, a single server has nothing to compare it with.
 const SERVERS_MIN: usize = 2;
 /// As long as connecting may take.
 const OWN_TIMEOUT: Duration = Duration::from_secs(10);
 const OTHERS_TIMEOUT: Duration = Duration::from_secs(1);
+/// Longer than an agent rests between two joins.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// It fails if the call must go to another server.
 pub(crate) type Vetting = Shared<BoxFuture<'static, Result<(), Error>>>;
@@ -42,20 +47,38 @@ pub(crate) struct Expected {
     pub history: Option<u64>,
     /// A server that leads alone may be empty. Only its gossip tells.
     pub refuses_stand_in: bool,
+    /// A server with another history must let the caller join.
+    pub joins_successor: bool,
+}
+
+/// Asks the agent to join a server that has answered with another history, while none with ours did.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Successors {
+    pub last: watch::Sender<Option<SocketAddr>>,
+    /// Whether the last join has succeeded.
+    pub has_joined: watch::Sender<bool>,
+}
+
+impl Successors {
+    async fn join(&self, address: SocketAddr) -> bool {
+        let mut has_joined = self.has_joined.subscribe();
+        self.last.send_replace(Some(address));
+
+        tokio::time::timeout(JOIN_TIMEOUT, has_joined.changed()).await.is_ok() && *has_joined.borrow()
+    }
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Vetter {
     running: parking_lot::Mutex<Vettings>,
-    /// The last server with another history that has answered while none with ours did.
-    pub(super) successor: watch::Sender<Option<SocketAddr>>,
+    pub(super) successors: Successors,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
     Use,
     Skip,
-    /// The servers were rebuilt or recovered, and gossip has not told yet.
+    /// The servers may have been rebuilt or recovered, and gossip has not told yet.
     UseSuccessor,
 }
 
@@ -74,7 +97,7 @@ impl Vetter {
     }
 
     fn start(&self, client: &RpcClient, address: SocketAddr, mut expected: Expected) -> Option<Vetting> {
-        if expected.servers.len() < SERVERS_MIN && !expected.refuses_stand_in {
+        if expected.servers.len() < SERVERS_MIN && !expected.joins_successor {
             return None;
         }
         expected.servers.retain(|server| *server != address);
@@ -82,19 +105,14 @@ impl Vetter {
         let mut all = self.running.lock();
         all.retain(|_, shared| shared.upgrade().is_some_and(|shared| shared.peek().is_none()));
         all.get(&address).and_then(WeakShared::upgrade).or_else(|| {
-            let shared = vet(client.clone(), address, expected, self.successor.clone()).boxed().shared();
+            let shared = vet(client.clone(), address, expected, self.successors.clone()).boxed().shared();
             all.extend(shared.downgrade().map(|weak| (address, weak)));
             Some(shared)
         })
     }
 }
 
-async fn vet(
-    client: RpcClient,
-    address: SocketAddr,
-    others: Expected,
-    successor: watch::Sender<Option<SocketAddr>>,
-) -> Result<(), Error> {
+async fn vet(client: RpcClient, address: SocketAddr, others: Expected, successors: Successors) -> Result<(), Error> {
     let question = PeersQuestion { side: others.history };
     let own_size = match peers_of(&client, address, question, OWN_TIMEOUT).await {
         Ok(peers) => Some(peers.len()),
@@ -110,8 +128,8 @@ async fn vet(
             Verdict::Use => true,
             Verdict::Skip => false,
             Verdict::UseSuccessor => {
-                successor.send_replace(others.history.and(Some(address)));
-                !(others.refuses_stand_in && is_alone(&client, address).await)
+                let is_admitted = !others.joins_successor || successors.join(address).await;
+                is_admitted && !(others.refuses_stand_in && is_alone(&client, address).await)
             }
         };
         if !is_usable {

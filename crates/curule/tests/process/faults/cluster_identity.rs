@@ -233,6 +233,40 @@ fn an_agent_follows_a_server_that_is_rebuilt_before_it_seems_to_fail() {
     wait_until("it reads from the new server", || reads(&agent, "rebuilt"));
 }
 
+#[test]
+fn a_server_at_the_address_of_the_old_one_gets_writes_only_if_it_lets_the_agent_join() {
+    let other_key = r#"encrypt = "AAAAAAAAAAAAAAAAAAAAAA==""#;
+    for (name, config, is_rebuilt) in [("s1", "", true), ("renamed", "", true), ("s1", other_key, false)] {
+        let [(old_home, old)] = founded("s1");
+        let gossip_port = lan(&old).replace("127.0.0.1:", "-serf-lan-port=");
+        let rpc_port = format!("-server-port={}", tag(&old, "s1", "port"));
+        let old = [(old_home, old)];
+
+        // Gossip alone would not notice the change.
+        let slow = r#"gossip_lan { probe_interval = "1h" } performance { rpc_hold_timeout = "1s" }"#;
+        let home = client_home("c1", slow, &old);
+        let agent = home.start_alone();
+        wait_until("it reads from the old server", || reads(&agent, "s1"));
+        tag(&agent, "s1", CLUSTER);
+
+        agent.signal(Signal::SIGSTOP);
+        drop(old);
+        let new_home = server_home(name, config, &["-bootstrap-expect=1", &gossip_port, &rpc_port]);
+        let new = new_home.start();
+        write_owner(&new, "new");
+        tag(&new, name, CLUSTER);
+        agent.signal(Signal::SIGCONT);
+
+        if is_rebuilt {
+            write_owner(&agent, "c1");
+        } else {
+            let refusal = "is not in the cluster of the others";
+            wait_until("it refuses the server", || agent.put("/v1/kv/owner", "c1").send().text().contains(refusal));
+        }
+        assert_eq!(reads(&new, "c1"), is_rebuilt);
+    }
+}
+
 /// Starts a stopped server as the only voter, while the others are frozen.
 fn recovered_alone(home: &Home) -> Process {
     let id = fs::read_to_string(home.data_dir().join("node-id")).expect("the server has run");
