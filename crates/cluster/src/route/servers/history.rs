@@ -122,7 +122,6 @@ impl Selector {
     }
 
     pub(super) fn obey_join(&mut self, now: Duration) {
-        self.selection.pin.voters = 0;
         self.ordered_at = Some(now);
         self.starting_until = None;
     }
@@ -133,7 +132,12 @@ impl Selector {
             return;
         }
 
+        // Gossip lists a dead server as live for a while. Another one at its address does not speak for it.
+        let is_other = |it: &&Candidate| it.is_live && it.history.is_some() && it.history != pin.history;
+        let is_taken = |address| self.candidates.iter().filter(is_other).any(|other| other.address == address);
+
         match reply {
+            Reply::Pong { leader } if is_taken(server) || leader.is_some_and(is_taken) => {}
             Reply::PingRefused | Reply::Port { is_open: false } => drop(self.stopped.insert(server)),
             Reply::Pong { leader } => {
                 self.stopped.remove(&server);
@@ -156,13 +160,14 @@ impl Selector {
         self.home = self.home.filter(|home| now <= home.until && self.size_of(home.history) >= home.servers);
         self.follow_move();
 
-        // The own servers may have failed since the order. Then it still ends the wait for them.
+        // The own servers may have failed since the order. Then it still ends the waits for them.
         let is_ordered = self.ordered_at.take_if(|at| *at + ELECTION_MAX <= now).is_some();
-        self.home.take_if(|_| is_ordered || self.ordered_at.is_some() && self.selection.servers.is_empty());
+        let has_order = is_ordered || self.ordered_at.is_some();
+        self.home.take_if(|_| is_ordered || has_order && self.selection.servers.is_empty());
 
         let abandoned = self.selection.pin.history.filter(|_| self.is_abandoned(is_ordered));
         let mut live: Vec<_> = self.candidates.iter().filter(|server| server.is_live).cloned().collect();
-        let refuses_stand_in = self.refuse_stand_ins(&mut live, now);
+        let refuses_stand_in = !has_order && self.refuse_stand_ins(&mut live, now);
         let awaits_history = self.await_history(&mut live, now);
         let histories: BTreeSet<_> = live.iter().filter_map(|server| server.history).collect();
 

@@ -196,6 +196,29 @@ fn a_join_before_gossip_gives_up_the_own_servers_ends_the_wait_for_them() {
 }
 
 #[test]
+fn a_join_before_gossip_gives_up_the_own_servers_admits_an_empty_one() {
+    for (reply, used) in [(Reply::PingTimedOut, "C"), (leads(), "AB")] {
+        let mut agent = follows(&[("A:1:5 B:1:5", "AB"), ("A:1:5 B:1:5 C::6", "AB")]);
+        agent.selector.obey_join(agent.now);
+        assert_eq!(agent.after(Duration::ZERO), "AB");
+
+        agent.hears("A", reply);
+        assert_eq!(agent.after(ELECTION_MAX), used);
+    }
+}
+
+#[test]
+fn a_rebuilt_server_at_an_old_address_does_not_make_the_agent_wait() {
+    // Names with the same first letter have one address.
+    for answering in ["A", "B"] {
+        let mut agent = follows(&[("A:1:5 B:1:5", "AB"), ("A:1:5 B:1:5 Anew:2:6", "AB")]);
+        agent.hears(answering, leads());
+
+        assert_eq!(agent.sees("!A:1:5 !B:1:5 Anew:2:6"), "Anew");
+    }
+}
+
+#[test]
 fn an_agent_that_has_had_several_servers_waits_before_it_uses_an_empty_one() {
     let waiting = || {
         let mut agent = follows(&[("A:1:5 B:1:5 C:1:5", "ABC"), ("A:1:5 !B:1:5 !C:1:5", "A")]).restarted();
