@@ -267,7 +267,7 @@ async fn leader(call: Call) -> Result<String, Error> {
 
 async fn peers(call: Call) -> Result<Vec<String>, Error> {
     let own_side = call.server().position().borrow().identity.side;
-    let expected = call.read::<PeersQuestion>().unwrap_or_default().side;
+    let PeersQuestion { side: expected, voters_only } = call.read().unwrap_or_default();
     let is_other = |expected| match own_side {
         Side::Of(own) => !wire::history_id::continues(own, expected),
         Side::Out => true,
@@ -277,7 +277,8 @@ async fn peers(call: Call) -> Result<Vec<String>, Error> {
         return Ok(Vec::new());
     }
 
-    Ok(call.server().raft_configuration().into_iter().map(|peer| peer.address).collect())
+    let peers = call.server().raft_configuration().into_iter().filter(|peer| peer.voter || !voters_only);
+    Ok(peers.map(|peer| peer.address).collect())
 }
 
 #[derive(Serialize)]

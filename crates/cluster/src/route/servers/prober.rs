@@ -93,7 +93,7 @@ impl Prober {
         if let Some(own_address) = &self.own_address
             && leader.is_some()
         {
-            let question = PeersQuestion { side: self.servers.expected().history };
+            let question = PeersQuestion { side: self.servers.expected().history, voters_only: false };
             let peers = peers_of(&self.client, server, question, PROBE_TIMEOUT).await.unwrap_or_default();
             return Reply::Pong { leader: if peers.contains(own_address) { leader } else { None } };
         }

@@ -39,6 +39,7 @@ type Vettings = BTreeMap<SocketAddr, WeakShared<BoxFuture<'static, Result<(), Er
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct PeersQuestion {
     pub side: Option<u64>,
+    pub voters_only: bool,
 }
 
 /// The servers that the caller expects.
@@ -113,7 +114,7 @@ impl Vetter {
 }
 
 async fn vet(client: RpcClient, address: SocketAddr, others: Expected, successors: Successors) -> Result<(), Error> {
-    let question = PeersQuestion { side: others.history };
+    let question = PeersQuestion { side: others.history, voters_only: false };
     let own_size = match peers_of(&client, address, question, OWN_TIMEOUT).await {
         Ok(peers) => Some(peers.len()),
         Err(CallError::Remote(_)) => None,
@@ -141,8 +142,10 @@ async fn vet(client: RpcClient, address: SocketAddr, others: Expected, successor
     Ok(())
 }
 
+/// A stand-in adds the dead servers that gossip still lists, without votes. A blank server may become a stand-in.
 async fn is_alone(client: &RpcClient, server: SocketAddr) -> bool {
-    peers_of(client, server, PeersQuestion::default(), OWN_TIMEOUT).await.ok().is_none_or(|peers| peers.len() == 1)
+    let question = PeersQuestion { side: None, voters_only: true };
+    peers_of(client, server, question, OWN_TIMEOUT).await.ok().is_none_or(|voters| voters.len() <= 1)
 }
 
 /// The addresses in a server's Raft configuration.
@@ -152,7 +155,7 @@ pub(super) async fn peers_of(
     question: PeersQuestion,
     timeout: Duration,
 ) -> Result<Vec<String>, CallError> {
-    let args = msgpack::to_vec(&question).expect("it has only a number");
+    let args = msgpack::to_vec(&question).expect("it has only plain fields");
     let answer = client.pool.probe(server, rpc::PEERS.name, &args, timeout).await?;
     Ok(msgpack::from_slice(&answer).unwrap_or_default())
 }

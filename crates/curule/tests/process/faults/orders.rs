@@ -5,7 +5,7 @@ use std::fs;
 use conformance::Agent;
 
 use crate::faults::discarding::await_cause;
-use crate::faults::upkeep::{Server, three, voters, writes};
+use crate::faults::upkeep::{Server, home_on, three, voters, writes};
 use crate::fixture::{FAST, Fixture, client, lan, leading, server, this};
 use crate::harness::{Home, wait_until};
 use crate::netns::in_own_network;
@@ -107,5 +107,32 @@ fn a_client_agent_does_not_write_to_an_empty_server_that_stands_in_for_three() {
 
         let _others: Vec<_> = stopped.iter().map(|(_, home)| home.start_alone()).collect();
         wait_until("all have the old data", || has(&agent, "kept") && has(&stand_in, "kept"));
+    });
+}
+
+#[test]
+fn a_running_client_agent_does_not_write_to_a_stand_in_with_a_new_name_at_an_old_address() {
+    in_own_network(|net| {
+        let servers = three(net);
+        let node = net.node(9);
+        let config = r#"performance { rpc_hold_timeout = "1s" } gossip_lan { probe_interval = "1h" }"#;
+        let home = Home::bare().config(config).flag("-node=c1");
+        let data = format!("-data-dir={}", home.data_dir().display());
+        let home = node.houses(home.flag(data).flag(format!("-retry-join={}", servers[0].node.address())));
+
+        let agent = home.start_alone();
+        let saved = home.data_dir().join("serf/cluster.json");
+        wait_until("it has written", || writes(&agent, "kept"));
+        wait_until("it has saved them", || fs::read_to_string(&saved).is_ok_and(|text| text.contains(r#""voters":3"#)));
+
+        let nodes: Vec<_> = servers.into_iter().map(|server| server.node).collect();
+        let empty = home_on(&nodes[0], "empty", &[]).config(config).flag("-server").flag("-bootstrap-expect=1");
+        let stand_in = empty.start();
+        wait_until("it has added the dead servers", || {
+            assert!(!writes(&agent, "lost"));
+            stand_in.get("/v1/status/peers").json().as_array().is_some_and(|peers| peers.len() > 1)
+        });
+
+        assert!(!writes(&agent, "lost") && !writes(&agent, "lost"));
     });
 }
