@@ -30,6 +30,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(20);
 const START_ATTEMPTS: u32 = 3;
 const KILLED: i32 = 128 + 9;
+/// The codes of SIGILL, SIGABRT, SIGBUS and SIGSEGV.
+const CRASHED: [i32; 4] = [128 + 4, 128 + 6, 128 + 7, 128 + 11];
 const PANIC: &str = "panicked at";
 
 /// A running program. It is killed when this is dropped. Its log must exist until then.
@@ -168,6 +170,9 @@ impl Drop for Leash {
         }
 
         self.assert_no_panic();
+        let has_crashed = code.is_some_and(|code| CRASHED.contains(&code));
+        assert!(!has_crashed, "the program has crashed with {code:?}; it said:\n{}", self.output());
+
         let is_asked_for = *self.may_end.get_mut() || !has_ended && code == Some(KILLED);
         assert!(is_asked_for, "the program has ended by itself with {code:?}; it said:\n{}", self.output());
     }
@@ -211,6 +216,13 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut leash = spawn(dir.path(), "true");
         eventually("it has ended", || leash.shell.try_wait().unwrap());
+    }
+
+    #[test]
+    #[should_panic(expected = "has crashed with Some(134)")]
+    fn a_crash_fails_the_test_although_the_exit_was_expected() {
+        let dir = tempfile::tempdir().unwrap();
+        spawn(dir.path(), "ulimit -c 0; kill -ABRT $$").wait();
     }
 
     #[test]
