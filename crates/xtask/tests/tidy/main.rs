@@ -8,6 +8,7 @@ mod dependencies;
 mod folders;
 mod grid;
 mod guarantees;
+mod included;
 mod links;
 mod platform;
 mod purity;

@@ -24,7 +24,7 @@ pub(crate) struct Dependency {
     pub dev: bool,
 }
 
-/// A Rust file.
+/// A file with code.
 pub(crate) struct Source {
     /// From the root.
     pub path: String,
@@ -86,14 +86,22 @@ fn package(value: &Value) -> Package {
 /// Every Rust file of the repository.
 pub(crate) fn sources() -> &'static [Source] {
     static SOURCES: OnceLock<Vec<Source>> = OnceLock::new();
-    SOURCES.get_or_init(|| {
-        let mut found = Vec::new();
-        for dir in ["crates", "fuzz"] {
-            collect(&root().join(dir), &mut found);
-        }
-        found.sort_by(|a, b| a.path.cmp(&b.path));
-        found
-    })
+    SOURCES.get_or_init(|| files_below(&["crates", "fuzz"], "rs"))
+}
+
+/// Every Python file in `tests`.
+pub(crate) fn python_tests() -> Vec<Source> {
+    files_below(&["tests"], "py")
+}
+
+fn files_below(dirs: &[&str], extension: &str) -> Vec<Source> {
+    let mut found = Vec::new();
+    for dir in dirs {
+        collect(&root().join(dir), extension, &mut found);
+    }
+
+    found.sort_by(|a, b| a.path.cmp(&b.path));
+    found
 }
 
 /// The Rust files of one crate.
@@ -102,13 +110,13 @@ pub(crate) fn sources_of(package: &Package) -> impl Iterator<Item = &'static Sou
     sources().iter().filter(move |source| source.path.starts_with(&below))
 }
 
-fn collect(dir: &Path, found: &mut Vec<Source>) {
+fn collect(dir: &Path, wanted: &str, found: &mut Vec<Source>) {
     let Ok(entries) = fs::read_dir(dir) else { return };
     for entry in entries {
         let path = entry.expect("the directory can be read").path();
-        if path.is_dir() && path.file_name().is_some_and(|name| name != "target") {
-            collect(&path, found);
-        } else if path.extension().is_some_and(|extension| extension == "rs") {
+        if path.is_dir() && path.file_name().is_some_and(|name| name != "target" && name != "node_modules") {
+            collect(&path, wanted, found);
+        } else if path.extension().is_some_and(|extension| extension == wanted) {
             let text = fs::read_to_string(&path).expect("sources are UTF-8");
             let path = path.strip_prefix(root()).expect("it was found below the root").display().to_string();
             found.push(Source { path, text });
