@@ -106,6 +106,10 @@ fn main() -> ExitCode {
         ["sim", ref rest @ ..] => sim::run(rest),
         ["everyday", ref rest @ ..] => everyday::with_options(rest),
         ["storm", ref rest @ ..] => storm::with_options(rest),
+        [] | ["help" | "--help"] => {
+            print!("{USAGE}");
+            Ok(())
+        }
         _ => {
             eprint!("{USAGE}");
             anyhow::bail!("no such command: {:?}", words.join(" "))

@@ -64,6 +64,8 @@ pub(crate) fn jobs(filter: &str) -> Result<Vec<Job>> {
     if !in_debian.is_empty() {
         jobs.push(with_packages(in_debian));
     }
+
+    ensure!(jobs.len() > 1, "no page with commands has {filter:?} in its name");
     Ok(jobs)
 }
 

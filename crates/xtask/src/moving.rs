@@ -32,7 +32,7 @@ pub(crate) fn from_both(filter: &str) -> Result<Vec<Job>> {
 pub(crate) fn from(consul: Consul, filter: &str) -> Result<Vec<Job>> {
     let path = consul.path();
     let mut tests = python::isolated_tests(&python::python_consul()?, "tests/moving")?;
-    tests.args(["-v", "-k", filter]).envs(path.iter().map(|path| ("CONSUL_BINARY", path)));
+    tests.args(["-k", filter]).envs(path.iter().map(|path| ("CONSUL_BINARY", path)));
 
     let job = Job::tests(&format!("moving from Consul {} and back", consul.version), tests);
     Ok(vec![job.costing(Load::Medium, 240).needing(&namespaces::available()).needing(&path)])

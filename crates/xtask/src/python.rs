@@ -20,7 +20,7 @@ pub(crate) const CLIENTS: [(&str, &[&str]); 2] =
 
 /// The folder with the package `harness`.
 pub(crate) const SEARCH_PATH: &str = "tests";
-const UNITTEST: [&str; 5] = ["-B", "-m", "unittest", "discover", "-s"];
+const UNITTEST: [&str; 6] = ["-B", "-m", "unittest", "discover", "-v", "-s"];
 const GRPC_LIBRARIES: &str = "tests/python/proxyless/libraries";
 
 /// The management token of the agent with access control.

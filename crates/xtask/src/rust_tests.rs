@@ -63,8 +63,14 @@ pub(crate) fn build_incrementally() -> Result<Vec<Program>> {
     built_by(cargo(BUILD).env("CARGO_INCREMENTAL", "1"))
 }
 
-pub(crate) fn of_tier(programs: &[Program], tier: Tier) -> Result<Vec<Job>> {
-    programs.iter().filter_map(|program| program.job(|test| tier_of(test) == tier).transpose()).collect()
+/// The tests that have `filter` in `crate/program/test`. The names of the jobs have it too.
+pub(crate) fn of_tier(programs: &[Program], tier: Tier, filter: &str) -> Result<Vec<Job>> {
+    let is_wanted = |test: &str| tier_of(test) == tier && test.contains(filter);
+    let name = |job: Job| {
+        if job.name.contains(filter) { job } else { Job { name: format!("{} ({filter})", job.name), ..job } }
+    };
+
+    programs.iter().filter_map(|program| program.job(is_wanted).transpose()).map(|job| job.map(name)).collect()
 }
 
 /// The quick tests of these crates.

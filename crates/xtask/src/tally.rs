@@ -8,7 +8,7 @@ use std::io::{BufRead as _, BufReader, Read, Write};
 use std::process::{Command, Stdio};
 use std::thread;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 
 use crate::step::line;
 
@@ -27,6 +27,8 @@ pub(crate) struct Tally {
     ignored: usize,
     /// One line `<test>: <reason>` for each skipped test.
     skipped: Vec<String>,
+    /// The same for Python's tests, which count as ignored.
+    skipped_in_python: Vec<String>,
     /// The tests that have failed.
     failures: Vec<String>,
     /// The seconds that each Rust test has taken, and its name.
@@ -38,7 +40,8 @@ impl Tally {
         Tally { shows_output: true, ..Tally::default() }
     }
 
-    /// Runs the tests that this command starts; fails if the command does. Output that is not shown is part of the error.
+    /// Runs the tests that this command starts; fails if the command does, or reports no test. Output that is not shown is
+    /// part of the error.
     pub(crate) fn run(&mut self, command: &mut Command) -> Result<()> {
         if self.shows_output {
             return self.run_to(command, std::io::stdout(), std::io::stderr());
@@ -53,6 +56,7 @@ impl Tally {
     fn run_to(&mut self, command: &mut Command, mut out: impl Write, mut err: impl Write + Send) -> Result<()> {
         // The arguments may name hundreds of tests.
         let name = format!("{:.200}", line(command));
+        let counted_before = self.passed + self.ignored;
         let mut child = command
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -74,6 +78,7 @@ impl Tally {
         if !status.success() {
             bail!("`{name}` failed: {status}");
         }
+        ensure!(self.passed + self.ignored > counted_before, "`{name}` has reported no test");
         Ok(())
     }
 
@@ -117,7 +122,7 @@ impl Tally {
     /// One line for each reason to skip, one for each failed test, and one with the counts.
     fn summary(&self) -> Vec<String> {
         let mut by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-        for skipped in &self.skipped {
+        for skipped in self.skipped.iter().chain(&self.skipped_in_python) {
             let (test, reason) = skipped.split_once(": ").unwrap_or((skipped, ""));
             by_reason.entry(reason).or_default().push(test);
         }
@@ -190,10 +195,13 @@ impl Tally {
         }
     }
 
-    /// Python's runner names each failure. It then prints `Ran 5 tests in 1s`, and `OK` or `FAILED` with the counts.
+    /// Python's runner names each skip and failure. It then prints `Ran 5 tests in 1s`, and `OK` or `FAILED` with the counts.
     fn count_python(&mut self, line: &str) {
         if let Some(test) = ["FAIL: ", "ERROR: "].iter().find_map(|start| line.strip_prefix(start)) {
             self.failures.push(test.to_owned());
+        }
+        if let Some((test, reason)) = line.split_once(" ... skipped ") {
+            self.skipped_in_python.push(format!("{}: {}", test.replace(": ", ", "), reason.trim_matches(['\'', '"'])));
         }
         if let ["Ran", number, "test" | "tests", "in", _] = line.split(' ').collect::<Vec<_>>()[..] {
             self.passed += number.parse().unwrap_or(0);
@@ -215,6 +223,7 @@ impl Tally {
         self.failed += other.failed;
         self.ignored += other.ignored;
         self.skipped.extend(other.skipped);
+        self.skipped_in_python.extend(other.skipped_in_python);
         self.failures.extend(other.failures);
         self.times.extend(other.times);
     }
@@ -246,6 +255,23 @@ mod tests {
         tally.copy(output.as_bytes(), &mut Vec::new()).unwrap();
         let lines = ["failed: test_a (m.A)", "failed: test_b (m.A)", "46 passed, 3 failed, 2 skipped"];
         assert_eq!(tally.summary(), lines);
+    }
+
+    #[test]
+    fn a_skipped_test_of_python_is_listed() {
+        let output = "test_a (m.A) ... skipped 'no nft'\nRan 2 tests in 0.0s\n\nOK (skipped=1)\n";
+        let mut tally = Tally::default();
+        tally.copy(output.as_bytes(), &mut Vec::new()).unwrap();
+
+        assert_eq!(tally.summary(), ["1 skipped: no nft (test_a (m.A))", "1 passed, 0 failed, 1 skipped"]);
+    }
+
+    #[test]
+    fn a_runner_that_reports_no_test_fails() {
+        for output in ["test k::e ... FAILED <2.0s>", "Ran 0 tests in 0.0s"] {
+            let failure = Tally::default().run_to(Command::new("echo").arg(output), Vec::new(), Vec::new());
+            assert!(failure.is_err_and(|error| error.to_string().contains("has reported no test")), "{output}");
+        }
     }
 
     #[test]

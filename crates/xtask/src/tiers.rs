@@ -47,7 +47,8 @@ pub(crate) fn test(filter: &str) -> Result<()> {
     let mut report = with_budget(TEST_BUDGET);
     let programs = report.prepare("building the tests", rust_tests::build)?;
 
-    let verdict = run_suites(report, &[&|| rust_tests::of_tier(&programs, Tier::Test), &python::main_job], filter);
+    let verdict =
+        run_suites(report, &[&|| rust_tests::of_tier(&programs, Tier::Test, filter), &python::main_job], filter);
     println!("{ONLY_IN_CI}");
     verdict
 }
@@ -56,7 +57,7 @@ pub(crate) fn ci(filter: &str) -> Result<()> {
     let mut report = with_budget(CI_BUDGET);
     let programs = report.prepare("building the tests", rust_tests::build)?;
 
-    let rust: Suite<'_> = &|| rust_tests::of_tier(&programs, Tier::Ci);
+    let rust: Suite<'_> = &|| rust_tests::of_tier(&programs, Tier::Ci, filter);
     run_suites(report, &[&[rust], OTHER_CI_SUITES].concat(), filter)
 }
 
@@ -66,7 +67,7 @@ pub(crate) fn nightly(filter: &str) -> Result<()> {
     let programs = report.prepare("building the tests", rust_tests::build)?;
 
     let suites: [Suite<'_>; 8] = [
-        &|| rust_tests::of_tier(&programs, Tier::Nightly),
+        &|| rust_tests::of_tier(&programs, Tier::Nightly, filter),
         &twin::beside_consul,
         &everyday::beside_consul,
         &|| moving::from(moving::ORACLE, ""),

@@ -39,7 +39,7 @@ pub(crate) fn jobs() -> Result<Vec<Job>> {
         eprintln!("==> {error:#}");
     }
 
-    let tests = in_browser(&python, "target/debug/curule", &["-m", "unittest", "discover", "-s", TESTS])?;
+    let tests = in_browser(&python, "target/debug/curule", &["-m", "unittest", "discover", "-v", "-s", TESTS])?;
     Ok(vec![
         lint_scripts(),
         Job::commands("web UI: types of its tests", [types]).costing(Load::Medium, 20),

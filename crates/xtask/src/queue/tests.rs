@@ -42,7 +42,7 @@ fn the_longest_job_starts_first() {
 fn every_job_runs_and_failures_are_named() {
     let jobs = [
         Job::tests("a", Command::new("false")),
-        Job::tests("b", Command::new("true")),
+        Job::commands("b", [Command::new("true")]),
         Job::new("c", |_| panic!("planted")),
         Job::commands("d", ["true", "/missing"].map(Command::new)),
     ];
