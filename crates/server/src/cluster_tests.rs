@@ -19,6 +19,9 @@ use tokio::task::JoinHandle;
 
 use crate::{BootstrapOutcome, Config, Error, Peer, ReadMode, ReadOptions, Server};
 
+/// Outgoing connections come from 127.0.0.1, so none takes the port of a stopped server at this address.
+const RESTARTABLE: &str = "127.0.0.2:0";
+
 struct Running {
     server: Server,
     id: String,
@@ -78,7 +81,10 @@ impl Running {
     }
 
     async fn stop(self) {
+        // The port is free only once the task has ended.
         self.listening.abort();
+        let _ = self.listening.await;
+
         self.server.shutdown().await;
     }
 }
@@ -198,7 +204,7 @@ async fn three_servers_write_read_and_lose_their_leader() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_comes_late_is_sent_a_snapshot_and_stays_after_a_restart() {
     let dirs: Vec<_> = (0..2).map(|_| tempfile::tempdir().unwrap()).collect();
-    let one = Running::start("one", "127.0.0.1:0", Some(dirs[0].path())).await;
+    let one = Running::start("one", RESTARTABLE, Some(dirs[0].path())).await;
     let mut servers = vec![one];
     found(&servers).await;
     let large = vec![7; 100_000];
@@ -212,7 +218,7 @@ async fn a_server_that_comes_late_is_sent_a_snapshot_and_stays_after_a_restart()
     let archive = servers[0].server.save_snapshot(ReadMode::Default).await.unwrap().to_bytes().unwrap();
     servers[0].server.restore_snapshot(crate::tests::whole(archive)).await.unwrap();
     until("the log is compacted", async || servers[0].server.stats().first_log_index > 1).await;
-    servers.push(Running::start("two", "127.0.0.1:0", Some(dirs[1].path())).await);
+    servers.push(Running::start("two", RESTARTABLE, Some(dirs[1].path())).await);
     let two = Peer { id: "two".to_owned(), address: servers[1].address.clone(), voter: false };
     servers[0].server.put_peer(two.clone()).await.unwrap();
     let has_all = async |server: &Server| {
