@@ -10,6 +10,7 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest chain of compression pointers that is followed.
 const MAX_POINTERS: usize = 64;
+const MAX_STRAY_PACKETS: usize = 64;
 const OPT: u16 = 41;
 
 /// A query that has not been sent.
@@ -105,9 +106,16 @@ impl Question {
         socket.connect(self.to)?;
         socket.send(&self.bytes())?;
         let mut buffer = vec![0; 65_535];
-        let length = socket.recv(&mut buffer)?;
-        buffer.truncate(length);
-        Ok(buffer)
+
+        // A late reply to an earlier owner of this port may have arrived before `connect`.
+        for _ in 0..MAX_STRAY_PACKETS {
+            let (length, from) = socket.recv_from(&mut buffer)?;
+            if from == socket.peer_addr()? {
+                buffer.truncate(length);
+                return Ok(buffer);
+            }
+        }
+        Err(std::io::Error::other("only other addresses have replied"))
     }
 
     fn over_tcp(&self) -> std::io::Result<Vec<u8>> {

@@ -292,7 +292,8 @@ fn dns_and_prepared_queries_look_in_other_datacenters() {
         }
         assert_eq!(agent.dig("web.service.dc2.consul", "SRV").ask().answer.len(), 1);
         for name in ["web.service.consul", "web.service.nope.consul", "b1.node.consul"] {
-            assert_eq!(agent.dig(name, "A").ask().code, 3, "{name}");
+            let reply = agent.dig(name, "A").ask();
+            assert_eq!(reply.code, 3, "{name} at {}: {reply:?}", agent.http);
         }
     }
 }
