@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{oneshot, watch};
 
 use crate::replica_thread::failed;
-use crate::transport::{Introduction, ask};
+use crate::transport::{Introduction, ask_by_id};
 use crate::{Error, Request, Server, now, wall_clock};
 
 /// The maximum number of turns that a single server runs before serving requests. Each turn applies its own proposals.
@@ -102,7 +102,7 @@ impl Server {
         }
 
         let own = self.shared.position.borrow().configuration.cluster;
-        match ask(&self.shared.config, address, BootstrapRequest::BootstrapStatus).await {
+        match ask_by_id(&self.shared.config, id, address, BootstrapRequest::BootstrapStatus).await {
             Ok(_) if introduction().await.is_some_and(|it| it.is_copy) => {
                 Admission::Refused("it runs on a copy of another server's data directory".to_owned())
             }
