@@ -31,6 +31,8 @@ pub struct Server {
     pub name: String,
     /// The RPC address.
     pub address: String,
+    /// Its address in Raft's configuration, if it has answered only there.
+    pub moved_to: Option<String>,
     pub gossip: Gossip,
     /// Such as `Curule 0.9.0`.
     pub version: String,

@@ -211,9 +211,9 @@ pub(crate) const SERVER_UNREACHABLE: Kind = Kind {
 pub(crate) const SERVER_REPLACED: Kind = Kind {
     code: "server_replaced",
     severity: Warning,
-    summary: "This agent has not joined a server that was rebuilt",
+    summary: "This agent has not joined a server that was rebuilt or moved",
     remedy: "Wait for the agent's next full sync of gossip, or run `curule join` on it with that server's address. \
-             The new servers may lack this agent's services until then.",
+             Rebuilt servers may lack this agent's services until then.",
     manual: "docs/operate/doctor.md#ports",
     is_logged_elsewhere: false,
 };
@@ -498,7 +498,7 @@ pub(crate) const AWAITING_HISTORY: Kind = Kind {
     severity: Critical,
     summary: "A client agent waits for its own servers, and does not use the others",
     remedy: "Start its own servers. If they are gone, run `join` on this agent with the address of a server that \
-             stays. Otherwise it takes the others after 5 minutes.",
+             stays. If `members` lists the others, it takes them after 5 minutes.",
     manual: "docs/cluster/histories.md#client-agents",
     is_logged_elsewhere: true,
 };

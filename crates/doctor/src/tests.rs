@@ -400,6 +400,36 @@ fn neither_of_two_clusters_is_called_foreign() {
 }
 
 #[test]
+fn a_moved_server_counts_although_gossip_has_its_old_address() {
+    let report = check("server_replaced@s3", |facts| {
+        let moved = &mut facts.servers[2];
+        moved.moved_to = Some(std::mem::replace(&mut moved.address, "10.0.0.33:8300".into()));
+        moved.gossip = Gossip::Failed;
+    });
+
+    assert_eq!(report.findings[0].cause, "gossip has the address 10.0.0.33:8300, but it answers at 10.0.0.3:8300");
+}
+
+#[test]
+fn a_waiting_client_agent_does_not_take_a_stand_in_for_its_cluster() {
+    check("awaiting_history@c1 server_unreachable@s3 server_down@s2", |facts| {
+        facts.client.as_mut().unwrap().process.server_refusal = "an empty server leads alone".into();
+        server(facts, 1).peers.truncate(1);
+        stop(facts, 2, Gossip::Failed);
+        stop(facts, 3, Gossip::Alive);
+    });
+}
+
+#[test]
+fn a_server_at_the_address_of_a_dead_one_is_not_blamed_for_it() {
+    check("server_down@s3", |facts| {
+        stop(facts, 3, Gossip::Failed);
+        facts.servers[2].address = "10.0.0.1:8300".into();
+        server(facts, 1).troubles = trouble("peer_unreachable", "10.0.0.1:8300");
+    });
+}
+
+#[test]
 fn a_rebuilt_server_counts_although_gossip_has_its_old_id() {
     let outdated = |server: &Server, gossip| {
         let mut old = Server { id: format!("old-{}", server.id), gossip, ..server.clone() };

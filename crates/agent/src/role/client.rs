@@ -68,7 +68,7 @@ impl Agent {
     /// Rebuilt servers do not know this agent, and answer its probes. It would keep their old identity for a minute, and
     /// follow any old server that returns. With another gossip key, the join fails.
     async fn greet_successors(&self, servers: &Servers) {
-        let mut successors = servers.successors();
+        let mut successors = servers.successor();
         while successors.changed().await.is_ok() {
             let members = self.lan_view().unwrap_or_default();
             tokio::time::sleep(GREETING_SPREAD_PER_MEMBER.mul_f64(members.len() as f64 * rand::random::<f64>())).await;
@@ -77,7 +77,7 @@ impl Agent {
             let is_successor =
                 |member: &&Member| consul::server(member).is_some_and(|it| Some(it.address) == successor);
             if let Some(member) = members.iter().find(is_successor) {
-                servers.note_join(self.join_lan(&member.address.to_string()).await.is_ok());
+                let _ = self.join_lan(&member.address.to_string()).await;
                 tokio::time::sleep(PROBE_INTERVAL).await;
             }
         }
@@ -186,5 +186,10 @@ fn log_change(before: &Selection, now: &Selection) {
             "the servers of this agent's history are off. It waits 5 minutes before it uses another history; \
              `curule join` ends that"
         );
+    }
+
+    let waits = |selection: &Selection| selection.awaits_history || selection.refuses_stand_in;
+    if waits(before) && !waits(now) {
+        tracing::info!(target: "agent", "this agent no longer waits for its own servers");
     }
 }

@@ -144,7 +144,7 @@ impl LocalServer {
     pub(super) fn expected(&self) -> Expected {
         let servers = self.raft_configuration().iter().filter_map(|peer| peer.address.parse().ok()).collect();
         let history = if let Side::Of(id) = self.position().borrow().identity.side { Some(id) } else { None };
-        Expected { servers, history, refuses_stand_in: false, joins_successor: false }
+        Expected { servers, history, chooses_history: false }
     }
 
     /// Tells the detector of the other servers. Returns `false` if they are of no use for finding the leader.

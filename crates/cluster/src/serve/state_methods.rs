@@ -9,6 +9,7 @@ use state::ca::CaRoots;
 use state::prepared_query::PreparedQueryExecute;
 use state::{Command, Level};
 use wire::duration::GoDuration;
+use wire::history_id::continues;
 use wire::rpc::Empty;
 
 use super::method::{Call, Method};
@@ -266,19 +267,22 @@ async fn leader(call: Call) -> Result<String, Error> {
 }
 
 async fn peers(call: Call) -> Result<Vec<String>, Error> {
-    let own_side = call.server().position().borrow().identity.side;
-    let PeersQuestion { side: expected, voters_only } = call.read().unwrap_or_default();
-    let is_other = |expected| match own_side {
-        Side::Of(own) => !wire::history_id::continues(own, expected),
-        Side::Out => true,
-        Side::Unknown => false,
+    let PeersQuestion { side: expected } = call.read().unwrap_or_default();
+    let is_other = |expected| {
+        let position = call.server().position();
+        let view = position.borrow();
+        match view.identity.side {
+            Side::Of(own) => !continues(own, expected),
+            Side::Out => true,
+            // A server without a vote announces no history, but passes calls on to its leader.
+            Side::Unknown => !continues(view.configuration.history_id(), expected),
+        }
     };
     if expected.is_some_and(is_other) {
         return Ok(Vec::new());
     }
 
-    let peers = call.server().raft_configuration().into_iter().filter(|peer| peer.voter || !voters_only);
-    Ok(peers.map(|peer| peer.address).collect())
+    Ok(call.server().raft_configuration().into_iter().map(|peer| peer.address).collect())
 }
 
 #[derive(Serialize)]

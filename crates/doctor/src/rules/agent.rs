@@ -35,7 +35,8 @@ pub(super) fn check(node: &str, own: &AgentFacts, facts: &Facts, report: &mut Re
 }
 
 fn check_trouble(node: &str, Trouble { kind, peer, cause }: &Trouble, facts: &Facts, report: &mut Report) {
-    let other = facts.servers.iter().find(|server| server.address == *peer);
+    // A server that has taken a dead one's address has two entries with it.
+    let other = facts.servers.iter().find(|server| server.address == *peer && server.name != node);
     // That server has a finding of its own.
     if kind == PEER_UNREACHABLE.code && other.is_some_and(|other| other.gossip != Gossip::Alive || is_resting(other)) {
         return;

@@ -40,11 +40,13 @@ pub(super) fn check_left_out(facts: &Facts, report: &mut Report) {
     }
 }
 
-/// A waiting client agent uses no server. Its other findings would say that none runs.
+/// A waiting client agent uses no server. Its other findings would say that none runs, or take the servers that
+/// run for its cluster.
 pub(super) fn check_waiting_client(facts: &Facts, report: &mut Report) {
     let Some(own) = facts.client.as_ref().filter(|own| !own.process.server_refusal.is_empty()) else { return };
 
-    report.findings.retain(|finding| finding.code != OFFLINE_DISCOVERY.code);
+    let is_misleading = |code: &str| code != SERVER_DOWN.code && MISLEADING.iter().any(|kind| kind.code == code);
+    report.findings.retain(|finding| finding.code != OFFLINE_DISCOVERY.code && !is_misleading(&finding.code));
     report.add(&AWAITING_HISTORY, &facts.node, &own.process.server_refusal);
     report.findings.rotate_right(1);
 }

@@ -1,4 +1,4 @@
-//! Matches the members of gossip with the servers that answer. Gossip may lag behind a rename or a rebuild.
+//! Matches the members of gossip with the servers that answer. Gossip may lag behind a rename, a move or a rebuild.
 
 use std::collections::BTreeSet;
 
@@ -11,6 +11,13 @@ pub(super) fn resolve(gossiped: &Facts, report: &mut Report) -> Facts {
     let mut facts = gossiped.clone();
 
     for server in &mut facts.servers {
+        if let Some(address) = server.moved_to.take() {
+            let cause = format!("gossip has the address {}, but it answers at {address}", server.address);
+            report.add(&SERVER_REPLACED, &server.name, cause);
+            server.address = address;
+            server.gossip = Gossip::Alive;
+        }
+
         let answered = server.answer().and_then(|answer| answer.id.clone());
         let Some(id) = answered.filter(|id| !id.eq_ignore_ascii_case(&server.id)) else { continue };
 

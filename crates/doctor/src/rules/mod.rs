@@ -121,7 +121,9 @@ impl Server {
         self.answer()?.facts.as_ref().ok()
     }
 
-    fn facts(&self) -> Option<&ServerFacts> {
+    /// What it has told about Raft.
+    #[must_use]
+    pub fn facts(&self) -> Option<&ServerFacts> {
         self.agent_facts()?.server.as_ref()
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use acl::{Authorizer, Need, Resource, Secret};
 use cluster::rpc::audit::Protocol;
 use cluster::serve::Call;
-use cluster::{Error, Features, LocalServer, MethodSpec, Servers};
+use cluster::{Error, Features, LocalServer, MethodSpec};
 use doctor::Unchecked;
 use doctor::facts::{AgentFacts, Certificate, Peer, Process, ServerFacts, Token, Trouble};
 use futures_util::future::join_all;
@@ -16,8 +16,10 @@ use net::tls::enrolled::IssuedIdentity;
 use observe::logbook::Logbook;
 use server::wall_clock;
 use state::Level;
+use tokio::time::timeout;
 
 use super::Depth;
+use super::servers::CONTACT_WAIT;
 use crate::node::persist::Writer;
 use crate::trust::certificate_files::CertificateFiles;
 use crate::{Agent, OwnTokens};
@@ -73,7 +75,7 @@ impl Agent {
         self.shared.has_failed_reload.store(has_failed, Ordering::Relaxed);
     }
 
-    async fn process_facts(&self) -> Process {
+    async fn process_facts(&self, depth: Depth) -> Process {
         let mut blocked = self.shared.logbook.get().map(|logbook| logbook.blocked()).unwrap_or_default();
         blocked
             .extend(self.cluster().audit(Protocol::Http).filter(|audit| audit.is_failing()).map(|_| "the audit log"));
@@ -82,7 +84,7 @@ impl Agent {
             blocked_logs: blocked.into_iter().map(str::to_owned).collect(),
             storage_fault: self.shared.writer.as_ref().and_then(Writer::fault).unwrap_or_default(),
             answers_offline: self.cluster().is_in_outage(),
-            server_refusal: self.cluster().servers().and_then(server_refusal).unwrap_or_default().to_owned(),
+            server_refusal: self.server_refusal(depth).await.unwrap_or_default().to_owned(),
             saved_answers_age_seconds: self.age_of_saved_answers().map(|age| age.as_secs()),
             check_runs: self.shared.runners.attempts.recent(),
             late_probes: self.late_probes().await.unwrap_or(0),
@@ -91,11 +93,32 @@ impl Agent {
         }
     }
 
+    /// Gossip lists dead servers as live for a while. So only a call shows whether the agent has one to use.
+    async fn server_refusal(&self, depth: Depth) -> Option<&'static str> {
+        let servers = self.cluster().servers()?;
+        let call = || timeout(CONTACT_WAIT, Box::pin(self.cluster().leader_address()));
+        if servers.pick().is_some() && (depth != Depth::Full || matches!(call().await, Ok(Ok(_)))) {
+            return None;
+        }
+
+        let has_successor = servers.pick().is_some() && servers.successor().borrow().is_some();
+        match servers.selection() {
+            selection if selection.awaits_history => {
+                Some("the servers of its history are off, and another history runs")
+            }
+            selection if selection.refuses_stand_in => {
+                Some("it has had several servers, and now an empty one leads alone")
+            }
+            _ if has_successor => Some("servers of another history answer at the addresses of its own"),
+            _ => None,
+        }
+    }
+
     pub(super) async fn own_facts(&self, depth: Depth, may: &dyn Authorizer) -> AgentFacts {
         let features = self.cluster().features();
         let leader = features.filter(|it| it.server.is_leader() && may.allows(Need::read(Resource::Operator)));
         let leading = async { Some(leader?.leader_facts(may, depth == Depth::Full).await) };
-        let (process, tokens, leading) = tokio::join!(self.process_facts(), self.token_facts(), leading);
+        let (process, tokens, leading) = tokio::join!(self.process_facts(depth), self.token_facts(), leading);
         let (leader, not_known) = leading.unzip();
         let mut facts = AgentFacts {
             now: wall_clock().unix_seconds(),
@@ -152,15 +175,6 @@ impl Agent {
         };
         files.certificates.iter().for_each(|certificate| add(&certificate.name, &certificate.validity, false));
         facts.unchecked.extend(files.unreadable.iter().map(|(key, reason)| unchecked(key, reason)));
-    }
-}
-
-fn server_refusal(servers: &Servers) -> Option<&'static str> {
-    match servers.selection() {
-        selection if !selection.servers.is_empty() => None,
-        selection if selection.awaits_history => Some("the servers of its history are off, and another history runs"),
-        selection if selection.refuses_stand_in => Some("it has had several servers, and now an empty one leads alone"),
-        _ => None,
     }
 }
 

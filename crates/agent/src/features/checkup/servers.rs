@@ -31,7 +31,7 @@ pub(crate) const CLOCK: MethodSpec = MethodSpec::read("Status.Clock", Level::REP
     .never_relayed();
 
 /// For the connection and the first call.
-const CONTACT_WAIT: Duration = Duration::from_secs(3);
+pub(super) const CONTACT_WAIT: Duration = Duration::from_secs(3);
 const CLOCK_WAIT: Duration = Duration::from_secs(2);
 /// Longer than the server itself waits for any of its facts.
 const FACTS_WAIT: Duration = Duration::from_secs(4);
@@ -89,14 +89,36 @@ impl Agent {
                 Depth::OneServer | Depth::AllServers => Err("it checks them itself".to_owned()),
             };
             if is_wanted && !is_own && server.gossip != Gossip::Left && at < CALLED_MAX {
-                let answer = Box::pin(call(prober, tags, is_current, token)).await;
+                let answer = Box::pin(call(prober, tags.address, &tags.id, is_current, token)).await;
                 server.contact = answer.map_or_else(Contact::Failed, |answer| Contact::Answered(Box::new(answer)));
             }
             server
         });
         let calls: Vec<_> = calls.collect();
-        join_all(calls).await
+        let mut servers = join_all(calls).await;
+        call_moved(prober, &mut servers, may).await;
+        servers
     }
+}
+
+/// Gossip may have a server's old address for a minute after a move. Raft's configuration has the new one.
+async fn call_moved(prober: &Prober, servers: &mut [Server], may: &Arc<dyn Authorizer>) {
+    let peers: Vec<_> = servers.iter().filter_map(Server::facts).flat_map(|facts| facts.peers.clone()).collect();
+    let peers = &peers;
+
+    let silent = servers.iter_mut().filter(|server| matches!(server.contact, Contact::Failed(_)));
+    let calls = silent.filter(|server| Level(server.level) >= Level::REPAIR).map(|server| async move {
+        let moved =
+            peers.iter().find(|peer| peer.id.eq_ignore_ascii_case(&server.id) && peer.address != server.address)?;
+        let answer = Box::pin(call(prober, moved.address.parse().ok()?, &server.id, true, Ok(may))).await.ok()?;
+
+        answer.id.as_ref().filter(|id| id.eq_ignore_ascii_case(&server.id))?;
+        server.moved_to = Some(moved.address.clone());
+        server.contact = Contact::Answered(Box::new(answer));
+        Some(())
+    });
+    let calls: Vec<_> = calls.collect();
+    join_all(calls).await;
 }
 
 /// Fills in the server in this process.
@@ -121,6 +143,7 @@ fn described(member: &Member, tags: &consul::Server) -> Server {
         id: tags.id.clone(),
         name: member.name.clone(),
         address: tags.address.to_string(),
+        moved_to: None,
         gossip: match member.status {
             MemberStatus::Alive => Gossip::Alive,
             MemberStatus::Failed => Gossip::Failed,
@@ -141,20 +164,21 @@ fn described(member: &Member, tags: &consul::Server) -> Server {
 /// Older servers are only asked for their leader. They would forward the other methods to it, or log an error.
 async fn call(
     prober: &Prober,
-    tags: &consul::Server,
+    address: SocketAddr,
+    expected_id: &str,
     is_current: bool,
     token: Result<&Arc<dyn Authorizer>, String>,
 ) -> Result<Answer, String> {
-    let leader = within(CONTACT_WAIT, prober.leader_named_by(tags.address)).await?;
+    let leader = within(CONTACT_WAIT, prober.leader_named_by(address)).await?;
     // The connection is open now, so its setup does not count towards the round trip.
-    let time = if is_current { within(CLOCK_WAIT, ask_time(prober, tags.address)).await.ok() } else { None };
+    let time = if is_current { within(CLOCK_WAIT, ask_time(prober, address)).await.ok() } else { None };
     let (id, clock) = time.unzip();
 
-    // The address of a failed server may belong to another cluster now, which must not get the caller's token.
-    let is_other = id.as_ref().is_some_and(|id| !id.eq_ignore_ascii_case(&tags.id));
+    // The address may belong to another cluster now, which must not get the caller's token.
+    let is_other = id.as_ref().is_some_and(|id| !id.eq_ignore_ascii_case(expected_id));
     let facts = match token {
-        _ if is_other && tags.status != MemberStatus::Alive => Err("it is another server".to_owned()),
-        Ok(may) => within(FACTS_WAIT, prober.ask(tags.address, &EXAMINE, may)).await,
+        _ if is_other => Err("it is another server".to_owned()),
+        Ok(may) => within(FACTS_WAIT, prober.ask(address, &EXAMINE, may)).await,
         Err(reason) => Err(reason),
     };
     Ok(Answer { id, leader, clock, facts })

@@ -59,6 +59,8 @@ pub enum Probe {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reply {
     Pong { leader: Option<SocketAddr> },
+    // The server that has answered the ping lacks this history.
+    Stranger { expected: u64 },
     PingRefused,
     PingTimedOut,
     Forward { has_answer: bool },
@@ -295,7 +297,7 @@ impl Detector {
     pub fn take_reply(&mut self, server: SocketAddr, reply: Reply, now: Duration) {
         let health = self.health.entry(server).or_default();
         let pinged_at = health.pinged_at;
-        if matches!(reply, Reply::Pong { .. } | Reply::PingRefused | Reply::PingTimedOut) {
+        if matches!(reply, Reply::Pong { .. } | Reply::Stranger { .. } | Reply::PingRefused | Reply::PingTimedOut) {
             health.pinged_at = None;
             health.ping_ended_at = (reply != Reply::PingTimedOut).then_some(now);
             health.new_connection_answered_at = None;
@@ -308,6 +310,7 @@ impl Detector {
         let is_silent = health.contact >= Contact::Silent;
         match reply {
             Reply::Pong { leader } => self.take_pong(server, leader, now - pinged_at.unwrap_or(now), now),
+            Reply::Stranger { .. } => self.take_pong(server, None, now - pinged_at.unwrap_or(now), now),
             Reply::PingRefused => self.set_contact(server, Contact::Unreachable),
             Reply::Forward { has_answer } if !is_silent => {
                 health.fails_to_forward = !has_answer;

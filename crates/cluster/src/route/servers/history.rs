@@ -2,7 +2,7 @@
 //!
 //! 1. The agent is pinned to one history, while a live server has it, with or without a leader.
 //! 2. Otherwise it takes the history with the most live servers, and prefers its own cluster.
-//! 3. Beside another history, it pings its own. It leaves if no server accepts a connection, or if the operator has
+//! 3. Beside another history, it pings its own. It leaves if no server answers with that history, or if the operator has
 //!    ordered a join and none has a leader. If one has had a leader, the agent waits for it during a short outage.
 //! 4. An agent that has had several servers waits for them, before it uses an empty one that leads alone.
 //! 5. A starting agent waits for its history too. Another one of its cluster may be a copy, or have old data.
@@ -81,6 +81,14 @@ pub struct Selection {
     pub awaits_history: bool,
 }
 
+impl Selection {
+    /// The history that a server must have, before it gets a call. An agent of a single server may use a blank one.
+    pub(super) fn expected_history(&self) -> Option<u64> {
+        let are_blank = !self.servers.is_empty() && self.servers.iter().all(|server| server.history.is_none());
+        self.pin.history.filter(|_| self.pin.voters > 1 || !are_blank)
+    }
+}
+
 /// A history that has served beside another. A write to the other one would be discarded by the operator's order.
 #[derive(Debug, Clone, Copy)]
 struct Home {
@@ -99,7 +107,7 @@ pub(super) struct Selector {
     home: Option<Home>,
     /// Until when rule 5 holds.
     starting_until: Option<Duration>,
-    /// The servers in use that accept no connection.
+    /// The addresses in use where nothing answers, or a server of another history. Gossip still lists them as live.
     stopped: BTreeSet<SocketAddr>,
     /// When the operator has ordered a join. A pong with a leader ends that.
     ordered_at: Option<Duration>,
@@ -132,12 +140,8 @@ impl Selector {
             return;
         }
 
-        // Gossip lists a dead server as live for a while. Another one at its address does not speak for it.
-        let is_other = |it: &&Candidate| it.is_live && it.history.is_some() && it.history != pin.history;
-        let is_taken = |address| self.candidates.iter().filter(is_other).any(|other| other.address == address);
-
         match reply {
-            Reply::Pong { leader } if is_taken(server) || leader.is_some_and(is_taken) => {}
+            Reply::Stranger { expected } if Some(expected) == pin.history => drop(self.stopped.insert(server)),
             Reply::PingRefused | Reply::Port { is_open: false } => drop(self.stopped.insert(server)),
             Reply::Pong { leader } => {
                 self.stopped.remove(&server);

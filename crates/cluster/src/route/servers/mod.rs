@@ -110,6 +110,15 @@ impl Servers {
             self.follow(
                 selection.servers.iter().map(|it| KnownServer::new(it.name.clone(), it.address, true)).collect(),
             );
+            self.ping_if_divided();
+        }
+    }
+
+    /// Beside another history, the choice depends on the replies of the own servers.
+    fn ping_if_divided(&self) {
+        if self.0.selection.borrow().is_divided {
+            let used = self.addresses(|_| true);
+            self.tell(|detector, now| used.into_iter().for_each(|server| detector.doubt(server, now)));
         }
     }
 
@@ -118,15 +127,10 @@ impl Servers {
         self.0.selection.send_modify(|selection| selection.pin.history = history);
     }
 
-    /// Changes when a server may have replaced the expected history. Join it, and call [`Servers::note_join`].
+    /// A server that may have replaced the expected history. Join it, so that gossip tells what it is.
     #[must_use]
-    pub fn successors(&self) -> watch::Receiver<Option<SocketAddr>> {
-        self.0.vetter.successors.last.subscribe()
-    }
-
-    /// Calls wait for this, before they go to a successor.
-    pub fn note_join(&self, has_joined: bool) {
-        self.0.vetter.successors.has_joined.send_replace(has_joined);
+    pub fn successor(&self) -> watch::Receiver<Option<SocketAddr>> {
+        self.0.vetter.successor.subscribe()
     }
 
     #[must_use]
@@ -135,9 +139,8 @@ impl Servers {
     }
 
     pub(crate) fn expected(&self) -> Expected {
-        let Pin { history, voters, .. } = self.0.selection.borrow().pin;
-        let servers = self.addresses(|_| true);
-        Expected { servers, history, refuses_stand_in: voters > 1, joins_successor: history.is_some() }
+        let history = self.0.selection.borrow().expected_history();
+        Expected { servers: self.addresses(|_| true), history, chooses_history: history.is_some() }
     }
 
     pub(crate) fn vetter(&self) -> &Vetter {
@@ -186,10 +189,7 @@ impl Servers {
             loop {
                 sleep(SELECT_INTERVAL).await;
                 self.select(|_, _| {});
-                if self.0.selection.borrow().is_divided {
-                    let used = self.addresses(|_| true);
-                    self.tell(|detector, now| used.into_iter().for_each(|server| detector.doubt(server, now)));
-                }
+                self.ping_if_divided();
             }
         };
         tokio::select! {

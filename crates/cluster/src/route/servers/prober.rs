@@ -5,12 +5,13 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
+use futures_util::future::OptionFuture;
 use futures_util::stream::FuturesUnordered;
 use net::rpc::{CallError, Port};
 use tokio::time::{sleep, timeout};
 use wire::msgpack;
 
-use super::strays::{PeersQuestion, peers_of};
+use super::strays::peers_of;
 use super::{Effect, Probe, Reply, Servers};
 use crate::Error;
 use crate::route::endpoint::Endpoint as _;
@@ -82,22 +83,28 @@ impl Prober {
         (server, reply)
     }
 
+    /// An address does not say which server answers there. So the ping names the expected history.
     async fn ping(&self, server: SocketAddr) -> Reply {
-        let leader = match self.client.try_probe(server, &rpc::LEADER, 2 * PROBE_TIMEOUT).await {
+        let history = self.servers.expected().history;
+        let is_checked = history.is_some() || self.own_address.is_some();
+        let peers = is_checked.then(|| peers_of(&self.client, server, history, 2 * PROBE_TIMEOUT));
+        let (leader, peers) =
+            tokio::join!(self.client.try_probe(server, &rpc::LEADER, 2 * PROBE_TIMEOUT), OptionFuture::from(peers));
+
+        let leader = match leader {
             Ok(answer) => msgpack::from_slice::<String>(&answer).ok().and_then(|leader| leader.parse().ok()),
             Err(CallError::Remote(_)) => None,
             Err(_) => return Reply::PingRefused,
         };
-
-        // A peer must have our history, and list us.
-        if let Some(own_address) = &self.own_address
-            && leader.is_some()
-        {
-            let question = PeersQuestion { side: self.servers.expected().history, voters_only: false };
-            let peers = peers_of(&self.client, server, question, PROBE_TIMEOUT).await.unwrap_or_default();
-            return Reply::Pong { leader: if peers.contains(own_address) { leader } else { None } };
+        match (peers, history) {
+            (None | Some(Err(CallError::Remote(_))), _) if self.own_address.is_none() => Reply::Pong { leader },
+            (Some(Ok(peers)), Some(expected)) if peers.is_empty() => Reply::Stranger { expected },
+            // A peer must list this server.
+            (Some(Ok(peers)), _) if self.own_address.as_ref().is_none_or(|own| peers.contains(own)) => {
+                Reply::Pong { leader }
+            }
+            _ => Reply::Pong { leader: None },
         }
-        Reply::Pong { leader }
     }
 
     /// The call has failed if a later ping overtakes it. On a slow link, both are late.

@@ -4,7 +4,7 @@
 //! The question names the caller's history. A server with another one answers that it has no peers.
 //!
 //! If no server has that history, they were rebuilt, or another cluster has taken their addresses. A client agent then
-//! uses them only if they let it join their gossip pool.
+//! tries to join their gossip pool. Its calls wait as for an election, until `history.rs` has chosen these servers.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -25,8 +25,6 @@ const SERVERS_MIN: usize = 2;
 /// As long as connecting may take.
 const OWN_TIMEOUT: Duration = Duration::from_secs(10);
 const OTHERS_TIMEOUT: Duration = Duration::from_secs(1);
-/// Longer than an agent rests between two joins.
-const JOIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// It fails if the call must go to another server.
 pub(crate) type Vetting = Shared<BoxFuture<'static, Result<(), Error>>>;
@@ -39,40 +37,23 @@ type Vettings = BTreeMap<SocketAddr, WeakShared<BoxFuture<'static, Result<(), Er
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct PeersQuestion {
     pub side: Option<u64>,
-    pub voters_only: bool,
 }
 
 /// The servers that the caller expects.
 pub(crate) struct Expected {
     pub servers: Vec<SocketAddr>,
     pub history: Option<u64>,
-    /// A server that leads alone may be empty. Only its gossip tells.
-    pub refuses_stand_in: bool,
-    /// A server with another history must let the caller join.
-    pub joins_successor: bool,
+    /// Only a client agent changes its history by choice.
+    pub chooses_history: bool,
 }
 
-/// Asks the agent to join a server that has answered with another history, while none with ours did.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Successors {
-    pub last: watch::Sender<Option<SocketAddr>>,
-    /// Whether the last join has succeeded.
-    pub has_joined: watch::Sender<bool>,
-}
-
-impl Successors {
-    async fn join(&self, address: SocketAddr) -> bool {
-        let mut has_joined = self.has_joined.subscribe();
-        self.last.send_replace(Some(address));
-
-        tokio::time::timeout(JOIN_TIMEOUT, has_joined.changed()).await.is_ok() && *has_joined.borrow()
-    }
-}
+/// A server that has answered with another history, while none with ours did.
+type Successor = watch::Sender<Option<SocketAddr>>;
 
 #[derive(Debug, Default)]
 pub(crate) struct Vetter {
     running: parking_lot::Mutex<Vettings>,
-    pub(super) successors: Successors,
+    pub(super) successor: Successor,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -80,7 +61,7 @@ enum Verdict {
     Use,
     Skip,
     /// The servers may have been rebuilt or recovered, and gossip has not told yet.
-    UseSuccessor,
+    Successor,
 }
 
 impl Vetter {
@@ -98,7 +79,7 @@ impl Vetter {
     }
 
     fn start(&self, client: &RpcClient, address: SocketAddr, mut expected: Expected) -> Option<Vetting> {
-        if expected.servers.len() < SERVERS_MIN && !expected.joins_successor {
+        if expected.servers.len() < SERVERS_MIN && !expected.chooses_history {
             return None;
         }
         expected.servers.retain(|server| *server != address);
@@ -106,16 +87,15 @@ impl Vetter {
         let mut all = self.running.lock();
         all.retain(|_, shared| shared.upgrade().is_some_and(|shared| shared.peek().is_none()));
         all.get(&address).and_then(WeakShared::upgrade).or_else(|| {
-            let shared = vet(client.clone(), address, expected, self.successors.clone()).boxed().shared();
+            let shared = vet(client.clone(), address, expected, self.successor.clone()).boxed().shared();
             all.extend(shared.downgrade().map(|weak| (address, weak)));
             Some(shared)
         })
     }
 }
 
-async fn vet(client: RpcClient, address: SocketAddr, others: Expected, successors: Successors) -> Result<(), Error> {
-    let question = PeersQuestion { side: others.history, voters_only: false };
-    let own_size = match peers_of(&client, address, question, OWN_TIMEOUT).await {
+async fn vet(client: RpcClient, address: SocketAddr, others: Expected, successor: Successor) -> Result<(), Error> {
+    let own_size = match peers_of(&client, address, others.history, OWN_TIMEOUT).await {
         Ok(peers) => Some(peers.len()),
         Err(CallError::Remote(_)) => None,
         // The call itself has not been sent.
@@ -123,39 +103,33 @@ async fn vet(client: RpcClient, address: SocketAddr, others: Expected, successor
     };
 
     if let Some(own_size) = own_size.filter(|size| *size < 2) {
-        let asking = others.servers.iter().map(|other| peers_of(&client, *other, question, OTHERS_TIMEOUT));
+        let asking = others.servers.iter().map(|other| peers_of(&client, *other, others.history, OTHERS_TIMEOUT));
         let sizes: Vec<_> = join_all(asking).await.into_iter().flatten().map(|peers| peers.len()).collect();
-        let is_usable = match judge(own_size, &sizes) {
-            Verdict::Use => true,
-            Verdict::Skip => false,
-            Verdict::UseSuccessor => {
-                let is_admitted = !others.joins_successor || successors.join(address).await;
-                is_admitted && !(others.refuses_stand_in && is_alone(&client, address).await)
+        match judge(own_size, &sizes) {
+            Verdict::Successor if others.chooses_history => {
+                successor.send_replace(Some(address));
+                return Err(Error::NoLeader);
             }
-        };
-        if !is_usable {
-            return Err(Error::Unreachable(format!("the server at {address} is not in the cluster of the others")));
+            Verdict::Skip => {
+                return Err(Error::Unreachable(format!("the server at {address} is not in the cluster of the others")));
+            }
+            Verdict::Use | Verdict::Successor => {}
         }
     }
 
+    successor.send_if_modified(|successor| successor.take().is_some());
     client.pool.set_vetted(address);
     Ok(())
 }
 
-/// A stand-in adds the dead servers that gossip still lists, without votes. A blank server may become a stand-in.
-async fn is_alone(client: &RpcClient, server: SocketAddr) -> bool {
-    let question = PeersQuestion { side: None, voters_only: true };
-    peers_of(client, server, question, OWN_TIMEOUT).await.ok().is_none_or(|voters| voters.len() <= 1)
-}
-
-/// The addresses in a server's Raft configuration.
+/// The addresses in a server's Raft configuration. It names none if it has another history.
 pub(super) async fn peers_of(
     client: &RpcClient,
     server: SocketAddr,
-    question: PeersQuestion,
+    history: Option<u64>,
     timeout: Duration,
 ) -> Result<Vec<String>, CallError> {
-    let args = msgpack::to_vec(&question).expect("it has only plain fields");
+    let args = msgpack::to_vec(&PeersQuestion { side: history }).expect("it has only plain fields");
     let answer = client.pool.probe(server, rpc::PEERS.name, &args, timeout).await?;
     Ok(msgpack::from_slice(&answer).unwrap_or_default())
 }
@@ -166,7 +140,7 @@ fn judge(own_size: usize, others: &[usize]) -> Verdict {
     let have_majority = members().any(|size| 2 * members().count() > *size);
 
     match own_size {
-        0 if others.iter().all(|size| *size == 0) => Verdict::UseSuccessor,
+        0 if others.iter().all(|size| *size == 0) => Verdict::Successor,
         0 => Verdict::Skip,
         _ if have_majority => Verdict::Skip,
         _ => Verdict::Use,
@@ -175,7 +149,7 @@ fn judge(own_size: usize, others: &[usize]) -> Verdict {
 
 #[cfg(test)]
 mod tests {
-    use super::Verdict::{Skip, Use, UseSuccessor};
+    use super::Verdict::{Skip, Successor, Use};
     use super::judge;
 
     #[test]
@@ -187,6 +161,6 @@ mod tests {
     #[test]
     fn one_server_of_our_side_outweighs_a_server_of_another() {
         let answers: [&[usize]; 4] = [&[3], &[0, 5], &[0, 0], &[]];
-        assert_eq!(answers.map(|others| judge(0, others)), [Skip, Skip, UseSuccessor, UseSuccessor]);
+        assert_eq!(answers.map(|others| judge(0, others)), [Skip, Skip, Successor, Successor]);
     }
 }

@@ -236,7 +236,8 @@ fn an_agent_follows_a_server_that_is_rebuilt_before_it_seems_to_fail() {
 #[test]
 fn a_server_at_the_address_of_the_old_one_gets_writes_only_if_it_lets_the_agent_join() {
     let other_key = r#"encrypt = "AAAAAAAAAAAAAAAAAAAAAA==""#;
-    for (name, config, is_rebuilt) in [("s1", "", true), ("renamed", "", true), ("s1", other_key, false)] {
+    let cases = [("s1", "", true), ("renamed", "", true), ("s1", other_key, true), ("s1", other_key, false)];
+    for (name, config, is_voter) in cases {
         let [(old_home, old)] = founded("s1");
         let gossip_port = lan(&old).replace("127.0.0.1:", "-serf-lan-port=");
         let rpc_port = format!("-server-port={}", tag(&old, "s1", "port"));
@@ -251,17 +252,20 @@ fn a_server_at_the_address_of_the_old_one_gets_writes_only_if_it_lets_the_agent_
 
         agent.signal(Signal::SIGSTOP);
         drop(old);
-        let new_home = server_home(name, config, &["-bootstrap-expect=1", &gossip_port, &rpc_port]);
-        let new = new_home.start();
+        let leader = (!is_voter).then(|| server("leader", config, &["-bootstrap-expect=1"], &[]));
+        let others: Vec<_> = leader.iter().map(|(_, leader)| leader).collect();
+        let role = if is_voter { "-bootstrap-expect=1" } else { "-read-replica" };
+        let (_new_home, new) = server(name, config, &[role, &gossip_port, &rpc_port], &others);
         write_owner(&new, "new");
         tag(&new, name, CLUSTER);
         agent.signal(Signal::SIGCONT);
 
+        let is_rebuilt = config != other_key;
         if is_rebuilt {
             write_owner(&agent, "c1");
         } else {
-            let refusal = "is not in the cluster of the others";
-            wait_until("it refuses the server", || agent.put("/v1/kv/owner", "c1").send().text().contains(refusal));
+            await_cause(&agent, "", "awaiting_history", "servers of another history answer");
+            agent.put("/v1/kv/owner", "c1").status(500).contains("No cluster leader");
         }
         assert_eq!(reads(&new, "c1"), is_rebuilt);
     }

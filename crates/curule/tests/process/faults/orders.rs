@@ -6,14 +6,31 @@ use conformance::Agent;
 
 use crate::faults::discarding::await_cause;
 use crate::faults::upkeep::{Server, home_on, three, voters, writes};
-use crate::fixture::{FAST, Fixture, client, lan, leading, server, this};
+use crate::fixture::{FAST, Fixture, Member, client, lan, leading, server, this};
 use crate::harness::{Home, wait_until};
-use crate::netns::in_own_network;
+use crate::netns::{Node, in_own_network};
 
 const REFUSAL: &str = "it was removed with remove-peer";
+/// Gossip alone never notices that a server is gone.
+const NO_PROBES: &str = r#"gossip_lan { probe_interval = "1h" }"#;
 
 fn has(agent: &Agent, key: &str) -> bool {
     agent.get(format!("/v1/kv/{key}?stale")).send().code == 200
+}
+
+/// A client agent that has saved that it has three servers. They all have the key `kept`.
+fn client_of_three(node: &Node, servers: &[Server], config: &str) -> Member {
+    let home = Home::bare().config(r#"performance { rpc_hold_timeout = "1s" }"#).config(config).flag("-node=c1");
+    let home = home.flag(format!("-retry-join={}", servers[0].node.address())).flag("-retry-interval=1s");
+    let data = format!("-data-dir={}", home.data_dir().display());
+    let home = node.houses(home.flag(data));
+
+    let agent = home.start_alone();
+    wait_until("all have the key", || writes(&agent, "kept") && servers.iter().all(|it| has(&it.process, "kept")));
+
+    let saved = home.data_dir().join("serf/cluster.json");
+    wait_until("it has saved them", || fs::read_to_string(&saved).is_ok_and(|text| text.contains(r#""voters":3"#)));
+    (home, agent)
 }
 
 #[test]
@@ -79,15 +96,7 @@ fn a_client_agent_does_not_write_to_an_empty_server_that_stands_in_for_three() {
     in_own_network(|net| {
         let servers = three(net);
         let node = net.node(9);
-        let home = Home::bare().config(r#"performance { rpc_hold_timeout = "1s" }"#).flag("-node=c1");
-        let home = home.flag(format!("-retry-join={}", servers[0].node.address())).flag("-retry-interval=1s");
-        let data = format!("-data-dir={}", home.data_dir().display());
-        let home = node.houses(home.flag(data));
-
-        let agent = home.start_alone();
-        wait_until("all have the key", || writes(&agent, "kept") && servers.iter().all(|it| has(&it.process, "kept")));
-        let saved = home.data_dir().join("serf/cluster.json");
-        wait_until("it has saved them", || fs::read_to_string(&saved).is_ok_and(|text| text.contains(r#""voters":3"#)));
+        let (home, agent) = client_of_three(&node, &servers, "");
 
         agent.crash();
         let mut stopped = Vec::new();
@@ -111,28 +120,47 @@ fn a_client_agent_does_not_write_to_an_empty_server_that_stands_in_for_three() {
 }
 
 #[test]
-fn a_running_client_agent_does_not_write_to_a_stand_in_with_a_new_name_at_an_old_address() {
+fn a_running_client_agent_uses_a_stand_in_with_a_new_name_at_an_old_address_only_after_a_write() {
     in_own_network(|net| {
         let servers = three(net);
         let node = net.node(9);
-        let config = r#"performance { rpc_hold_timeout = "1s" } gossip_lan { probe_interval = "1h" }"#;
-        let home = Home::bare().config(config).flag("-node=c1");
-        let data = format!("-data-dir={}", home.data_dir().display());
-        let home = node.houses(home.flag(data).flag(format!("-retry-join={}", servers[0].node.address())));
-
-        let agent = home.start_alone();
-        let saved = home.data_dir().join("serf/cluster.json");
-        wait_until("it has written", || writes(&agent, "kept"));
-        wait_until("it has saved them", || fs::read_to_string(&saved).is_ok_and(|text| text.contains(r#""voters":3"#)));
+        let (home, agent) = client_of_three(&node, &servers, NO_PROBES);
 
         let nodes: Vec<_> = servers.into_iter().map(|server| server.node).collect();
-        let empty = home_on(&nodes[0], "empty", &[]).config(config).flag("-server").flag("-bootstrap-expect=1");
+        let empty = home_on(&nodes[0], "empty", &[]).config(NO_PROBES).flag("-server").flag("-bootstrap-expect=1");
         let stand_in = empty.start();
-        wait_until("it has added the dead servers", || {
+        wait_until("it does not take itself for the dead server at its address", || {
             assert!(!writes(&agent, "lost"));
-            stand_in.get("/v1/status/peers").json().as_array().is_some_and(|peers| peers.len() > 1)
+            empty.log().contains("not adding server s0")
         });
 
         assert!(!writes(&agent, "lost") && !writes(&agent, "lost"));
+        await_cause(&agent, "", "awaiting_history", "an empty one leads alone");
+
+        assert!(writes(&stand_in, "restored"));
+        wait_until("it follows, although gossip lists its old servers as live", || writes(&agent, "later"));
+        home.logged("no longer waits for its own servers");
+    });
+}
+
+#[test]
+fn doctor_finds_a_moved_server_before_gossip_has_its_address() {
+    in_own_network(|net| {
+        let mut servers = three(net);
+        let [node, new_node] = [9, 4].map(|number| net.node(number));
+        let (_home, agent) = client_of_three(&node, &servers, NO_PROBES);
+
+        node.run("ip rule add dport 8301 blackhole");
+        for sender in servers.iter().map(|server| &server.node).chain([&new_node]) {
+            sender.run(&format!("ip rule add to {} dport 8301 blackhole", node.address()));
+        }
+
+        let Server { node: _old_node, home, process } = servers.remove(2);
+        process.crash();
+        let home = new_node.houses(home);
+        let _moved = home.start_alone();
+
+        let cause = format!("but it answers at {}:8300", new_node.address());
+        wait_until("doctor has called it there", || agent.get("/v1/operator/doctor").send().text().contains(&cause));
     });
 }

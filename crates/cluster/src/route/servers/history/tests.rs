@@ -208,14 +208,22 @@ fn a_join_before_gossip_gives_up_the_own_servers_admits_an_empty_one() {
 }
 
 #[test]
-fn a_rebuilt_server_at_an_old_address_does_not_make_the_agent_wait() {
+fn a_server_of_another_history_at_an_old_address_counts_as_stopped() {
     // Names with the same first letter have one address.
-    for answering in ["A", "B"] {
-        let mut agent = follows(&[("A:1:5 B:1:5", "AB"), ("A:1:5 B:1:5 Anew:2:6", "AB")]);
-        agent.hears(answering, leads());
+    let mut agent = follows(&[("A:1:5 B:1:5", "AB"), ("A:1:5 B:1:5 Anew:2:6", "AB")]);
+    let stranger = Reply::Stranger { expected: 5 };
 
-        assert_eq!(agent.sees("!A:1:5 !B:1:5 Anew:2:6"), "Anew");
-    }
+    assert_eq!(agent.hears("A", stranger), "AB");
+    assert_eq!(agent.hears("B", Reply::PingRefused), "Anew");
+    assert_eq!(agent.hears("A", stranger), "Anew", "a late reply is about the old history");
+}
+
+#[test]
+fn only_an_agent_of_a_single_server_calls_a_blank_one() {
+    let expected = |pool, used| follows(&[(pool, used), ("D", "D")]).selector.selection().expected_history();
+
+    assert_eq!(expected("A:1:5", "A"), None);
+    assert_eq!(expected("A:1:5 B:1:5", "AB"), Some(5), "it may become an empty stand-in");
 }
 
 #[test]
