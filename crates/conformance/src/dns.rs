@@ -105,17 +105,7 @@ impl Question {
         // Like a resolver, ignore replies from any other address.
         socket.connect(self.to)?;
         socket.send(&self.bytes())?;
-        let mut buffer = vec![0; 65_535];
-
-        // A late reply to an earlier owner of this port may have arrived before `connect`.
-        for _ in 0..MAX_STRAY_PACKETS {
-            let (length, from) = socket.recv_from(&mut buffer)?;
-            if from == socket.peer_addr()? {
-                buffer.truncate(length);
-                return Ok(buffer);
-            }
-        }
-        Err(std::io::Error::other("only other addresses have replied"))
+        receive_from_peer(&socket)
     }
 
     fn over_tcp(&self) -> std::io::Result<Vec<u8>> {
@@ -284,5 +274,38 @@ impl Reader<'_> {
         };
         assert_eq!(self.at, end, "{}: length of a record of type {}", self.label, type_name(kind));
         Some(format!("{owner} {ttl} {} {data}", type_name(kind)))
+    }
+}
+
+/// A late reply to an earlier owner of this port may have arrived before `connect`.
+fn receive_from_peer(socket: &UdpSocket) -> std::io::Result<Vec<u8>> {
+    let mut buffer = vec![0; 65_535];
+
+    for _ in 0..MAX_STRAY_PACKETS {
+        let (length, from) = socket.recv_from(&mut buffer)?;
+        if from == socket.peer_addr()? {
+            buffer.truncate(length);
+            return Ok(buffer);
+        }
+    }
+    Err(std::io::Error::other("only other addresses have replied"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::UdpSocket;
+
+    use super::receive_from_peer;
+
+    #[test]
+    fn a_packet_from_before_the_connect_is_not_the_reply() {
+        let [client, server, other] = [(); 3].map(|()| UdpSocket::bind("127.0.0.1:0").unwrap());
+        other.send_to(b"stray", client.local_addr().unwrap()).unwrap();
+        client.peek(&mut [0]).unwrap();
+
+        client.connect(server.local_addr().unwrap()).unwrap();
+        server.send_to(b"reply", client.local_addr().unwrap()).unwrap();
+
+        assert_eq!(receive_from_peer(&client).unwrap(), b"reply");
     }
 }

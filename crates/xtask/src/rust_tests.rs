@@ -145,7 +145,25 @@ impl Program {
 mod tests {
     use std::path::Path;
 
-    use super::{LATER_TIERS, tier_of};
+    use super::{LATER_TIERS, Program, Tier, of_tier, tier_of};
+
+    #[test]
+    fn a_filter_chooses_tests_by_their_names() {
+        let programs = [Program {
+            crate_name: "xtask".into(),
+            name: "xtask/xtask".into(),
+            path: std::env::current_exe().unwrap(),
+            crate_dir: ".".into(),
+            variables: Vec::new(),
+        }];
+        let names =
+            |tier, filter| Vec::from_iter(of_tier(&programs, tier, filter).unwrap().into_iter().map(|job| job.name));
+
+        assert_eq!(names(Tier::Test, ""), ["xtask/xtask"]);
+        assert_eq!(names(Tier::Test, "a_filter_chooses"), ["xtask/xtask (a_filter_chooses)"]);
+        assert!(names(Tier::Test, "no_such_test").is_empty());
+        assert!(names(Tier::Ci, "a_filter_chooses").is_empty());
+    }
 
     #[test]
     fn each_rule_applies_to_a_folder_that_exists() {
