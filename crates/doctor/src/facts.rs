@@ -60,6 +60,8 @@ pub enum Contact {
     #[default]
     NotCalled,
     Failed(String),
+    /// A server with this other node ID has its address.
+    Taken(String),
     Answered(Box<Answer>),
 }
 

@@ -421,6 +421,15 @@ fn a_waiting_client_agent_does_not_take_a_stand_in_for_its_cluster() {
 }
 
 #[test]
+fn a_dead_server_does_not_say_how_many_voters_are_expected() {
+    check("server_unreachable@s2 server_unreachable@s3", |facts| {
+        server(facts, 1).peers.truncate(1);
+        facts.servers[0].expected_servers = 1;
+        (2..=3).for_each(|n| stop(facts, n, Gossip::Alive));
+    });
+}
+
+#[test]
 fn a_server_at_the_address_of_a_dead_one_is_not_blamed_for_it() {
     check("server_down@s3", |facts| {
         stop(facts, 3, Gossip::Failed);
@@ -442,10 +451,14 @@ fn a_rebuilt_server_counts_although_gossip_has_its_old_id() {
     check("server_replaced@s1 server_replaced@s2 server_replaced@s3", |facts| {
         facts.servers = facts.servers.iter().map(|server| outdated(server, Gossip::Alive)).collect();
     });
+    check("awaiting_history@c1 server_down@s1 server_down@s2 server_down@s3", |facts| {
+        facts.servers = facts.servers.iter().map(|server| outdated(server, Gossip::Alive)).collect();
+        facts.client.as_mut().unwrap().process.server_refusal = "they have another gossip key".into();
+    });
     check("server_down@s3 server_down@10.0.0.3:8300", |facts| {
         facts.servers[2] = outdated(&facts.servers[2], Gossip::Failed);
     });
-    check("server_unreachable@old", |facts| {
+    check("server_down@old", |facts| {
         facts.servers.insert(0, Server { name: "old".into(), ..outdated(&facts.servers[2], Gossip::Alive) });
     });
 }

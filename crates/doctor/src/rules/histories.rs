@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use super::history_table;
 use crate::facts::Facts;
 use crate::kinds::{
-    AWAITING_HISTORY, AWAITING_REPAIR, HISTORIES_DIFFER, Kind, NO_LEADER, OFFLINE_DISCOVERY, PEER_UNREACHABLE,
-    QUORUM_LOST, SERVER_BEHIND, SERVER_DOWN, SERVER_LEFT_OUT, SERVER_NOT_MEMBER, SEVERAL_LEADERS, STATE_DIVERGED,
-    TOO_FEW_SERVERS,
+    AWAITING_HISTORY, AWAITING_REPAIR, HISTORIES_DIFFER, Kind, NO_LEADER, NO_SERVERS, OFFLINE_DISCOVERY,
+    PEER_UNREACHABLE, QUORUM_LOST, SERVER_BEHIND, SERVER_DOWN, SERVER_LEFT_OUT, SERVER_NOT_MEMBER, SEVERAL_LEADERS,
+    STATE_DIVERGED, TOO_FEW_SERVERS,
 };
 use crate::{Finding, Report};
 
@@ -43,11 +43,12 @@ pub(super) fn check_left_out(facts: &Facts, report: &mut Report) {
 /// A waiting client agent uses no server. Its other findings would say that none runs, or take the servers that
 /// run for its cluster.
 pub(super) fn check_waiting_client(facts: &Facts, report: &mut Report) {
-    let Some(own) = facts.client.as_ref().filter(|own| !own.process.server_refusal.is_empty()) else { return };
+    let Some(refusal) = facts.server_refusal() else { return };
 
     let is_misleading = |code: &str| code != SERVER_DOWN.code && MISLEADING.iter().any(|kind| kind.code == code);
-    report.findings.retain(|finding| finding.code != OFFLINE_DISCOVERY.code && !is_misleading(&finding.code));
-    report.add(&AWAITING_HISTORY, &facts.node, &own.process.server_refusal);
+    let is_explained = |code: &str| [OFFLINE_DISCOVERY.code, NO_SERVERS.code].contains(&code);
+    report.findings.retain(|finding| !is_explained(&finding.code) && !is_misleading(&finding.code));
+    report.add(&AWAITING_HISTORY, &facts.node, refusal);
     report.findings.rotate_right(1);
 }
 

@@ -22,12 +22,13 @@ pub(super) fn resolve(gossiped: &Facts, report: &mut Report) -> Facts {
         let Some(id) = answered.filter(|id| !id.eq_ignore_ascii_case(&server.id)) else { continue };
 
         // A server that is rebuilt under its old name answers the probes of gossip, so its old entry stays alive.
-        if server.gossip == Gossip::Alive && gossiped.server(&id).is_none() {
+        // A waiting client agent has tried to join it.
+        if server.gossip == Gossip::Alive && gossiped.server(&id).is_none() && gossiped.server_refusal().is_none() {
             let cause = format!("gossip has the node ID {}, but {id} answers at {}", server.id, server.address);
             report.add(&SERVER_REPLACED, &server.name, cause);
             server.id = id;
         } else {
-            server.contact = Contact::Failed(format!("another server answers there, with the node ID {id}"));
+            server.contact = Contact::Taken(id);
         }
     }
 

@@ -113,7 +113,7 @@ impl Server {
     fn answer(&self) -> Option<&Answer> {
         match &self.contact {
             Contact::Answered(answer) => Some(answer),
-            Contact::NotCalled | Contact::Failed(_) => None,
+            Contact::NotCalled | Contact::Failed(_) | Contact::Taken(_) => None,
         }
     }
 
@@ -131,6 +131,11 @@ impl Server {
 impl Facts {
     fn server(&self, id: &str) -> Option<&Server> {
         self.servers.iter().find(|server| server.id.eq_ignore_ascii_case(id))
+    }
+
+    /// Why the collecting client agent does not use the servers that run.
+    fn server_refusal(&self) -> Option<&str> {
+        self.client.as_ref().map(|own| own.process.server_refusal.as_str()).filter(|refusal| !refusal.is_empty())
     }
 
     fn is_migrating(&self) -> bool {

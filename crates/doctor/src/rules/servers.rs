@@ -44,7 +44,7 @@ impl Facts {
 fn is_up(server: &Server) -> bool {
     match server.contact {
         Contact::Answered(_) => true,
-        Contact::Failed(_) => false,
+        Contact::Failed(_) | Contact::Taken(_) => false,
         Contact::NotCalled => server.gossip == Gossip::Alive,
     }
 }
@@ -88,7 +88,7 @@ fn check_leaders(facts: &Facts, report: &mut Report) {
 
 /// Autopilot removes a failed server, and this finding is then its only trace.
 fn check_size(facts: &Facts, voters: usize, report: &mut Report) {
-    let alive = facts.servers.iter().filter(|server| server.gossip == Gossip::Alive);
+    let alive = facts.servers.iter().filter(|server| server.gossip == Gossip::Alive && is_up(server));
     let expected = alive.map(|server| server.expected_servers).max().unwrap_or(0);
     let leaders = facts.servers.iter().filter_map(|server| server.facts()?.leader.as_ref());
     let listed = leaders.map(|leader| leader.members.servers).max().unwrap_or(0);
@@ -127,6 +127,9 @@ pub(super) fn check_contacts(facts: &Facts, report: &mut Report) {
             _ if facts.has_expelled(server) && !is_among(peers, server) => continue,
             (Gossip::Left, _) if !is_among(peers, server) => continue,
             (Gossip::Left, _) => report.add(&SERVER_DOWN, name, "it has left, but is still in the Raft configuration"),
+            (_, Contact::Taken(id)) => {
+                report.add(&SERVER_DOWN, name, format!("another server answers at {address}, with the node ID {id}"));
+            }
             (Gossip::Failed, Contact::Answered(_)) => {
                 report.add(&GOSSIP_BLOCKED, name, format!("gossip has declared it failed, but {address} answers"));
             }
@@ -158,7 +161,7 @@ pub(super) fn check_contacts(facts: &Facts, report: &mut Report) {
 pub(super) fn check_tolerance(facts: &Facts, report: &mut Report) {
     let voters = facts.voters();
     let up = voters.iter().filter(|id| facts.server(id).is_some_and(is_up)).count();
-    if !facts.has_leader() || up != voters.len() / 2 + 1 || up == voters.len() {
+    if !facts.has_leader() || facts.server_refusal().is_some() || up != voters.len() / 2 + 1 || up == voters.len() {
         return;
     }
 

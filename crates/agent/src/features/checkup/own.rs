@@ -109,7 +109,10 @@ impl Agent {
             selection if selection.refuses_stand_in => {
                 Some("it has had several servers, and now an empty one leads alone")
             }
-            _ if has_successor => Some("servers of another history answer at the addresses of its own"),
+            _ if has_successor => Some(
+                "servers of another history answer at the addresses of its own, and it has not joined them. \
+                 They may have another gossip key",
+            ),
             _ => None,
         }
     }
