@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use super::ClientAnswers;
 use super::read::Context;
 use crate::tokens::lookup::fetch_token;
-use crate::{Route, Servers, rpc};
+use crate::{Route, Servers};
 
 const TIMEOUT: Duration = Duration::from_millis(900);
 /// The server in use has this long to name a leader before the others are probed too.
@@ -33,14 +33,15 @@ impl ClientAnswers {
 
 pub(super) async fn leader(route: Route) -> Input {
     let client = &route.client;
+    let list = route.servers();
     let probe = |(at, address): (usize, SocketAddr)| async move {
         let delay = if at == 0 { Duration::ZERO } else { HEAD_START };
         sleep(delay).await;
-        let leader = client.probe(address, &rpc::LEADER, TIMEOUT.saturating_sub(delay)).await?;
-        Some((at, wire::msgpack::from_slice::<String>(&leader).is_ok_and(|leader| !leader.is_empty())))
+        let leader = list?.leader_at(client, address, TIMEOUT.saturating_sub(delay)).await?;
+        Some((at, !leader.is_empty()))
     };
 
-    let servers = route.servers().map(|servers| servers.addresses(|_| true)).unwrap_or_default();
+    let servers = list.map(|servers| servers.addresses(|_| true)).unwrap_or_default();
     let mut probes: FuturesUnordered<_> = servers.iter().copied().enumerate().map(probe).collect();
     let mut heard = Heard::Nothing;
     while let Some(answer) = probes.next().await {

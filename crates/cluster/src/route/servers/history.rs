@@ -3,7 +3,8 @@
 //! 1. The agent is pinned to one history, while a live server has it, with or without a leader.
 //! 2. Otherwise it takes the history with the most live servers, and prefers its own cluster.
 //! 3. Beside another history, it pings its own. It leaves if no server answers with that history, or if the operator has
-//!    ordered a join and none has a leader. If one has had a leader, the agent waits for it during a short outage.
+//!    ordered a join and none has a leader. If one has had a leader while a server of the other history answered, the
+//!    agent waits for it during a short outage.
 //! 4. An agent that has had several servers waits for them, before it uses an empty one that leads alone.
 //! 5. A starting agent waits for its history too. Another one of its cluster may be a copy, or have old data.
 //! 6. It uses moved servers too, until one with the old ID names a leader. It takes the new ID once only a minority is live
@@ -109,6 +110,8 @@ pub(super) struct Selector {
     starting_until: Option<Duration>,
     /// The addresses in use where nothing answers, or a server of another history. Gossip still lists them as live.
     stopped: BTreeSet<SocketAddr>,
+    /// Another history that has answered. Gossip alone may list servers that are dead.
+    rival: Option<u64>,
     /// When the operator has ordered a join. A pong with a leader ends that.
     ordered_at: Option<Duration>,
     stand_in_since: Option<Duration>,
@@ -134,6 +137,18 @@ impl Selector {
         self.starting_until = None;
     }
 
+    /// The servers to ask whether they still have the other history that gossip names.
+    pub(super) fn doubtful_rivals(&self) -> Vec<(SocketAddr, u64)> {
+        let Selection { pin, is_divided, .. } = self.selection;
+        let live = self.candidates.iter().filter(|server| server.is_live && is_divided && self.rival.is_none());
+        let known = live.filter_map(|server| Some((server.address, server.history?)));
+        known.filter(|(_, history)| Some(*history) != pin.history).collect()
+    }
+
+    pub(super) fn note_rival(&mut self, history: u64) {
+        self.rival = Some(history).filter(|history| Some(*history) != self.selection.pin.history).or(self.rival);
+    }
+
     pub(super) fn take_reply(&mut self, server: SocketAddr, reply: Reply, now: Duration) {
         let Selection { pin, servers, is_divided: true, .. } = &self.selection else { return };
         if !servers.iter().any(|used| used.address == server && used.history == pin.history) {
@@ -145,13 +160,11 @@ impl Selector {
             Reply::PingRefused | Reply::Port { is_open: false } => drop(self.stopped.insert(server)),
             Reply::Pong { leader } => {
                 self.stopped.remove(&server);
-                if leader.is_some() {
-                    self.home = pin.history.map(|history| Home {
-                        history,
-                        servers: self.size_of(history),
-                        until: now + OUTAGE_MAX,
-                    });
-                    self.ordered_at = None;
+                self.ordered_at.take_if(|_| leader.is_some());
+
+                if leader.is_some() && (self.rival.is_some() || self.home.is_some()) {
+                    let until = now + OUTAGE_MAX;
+                    self.home = pin.history.map(|history| Home { history, servers: self.size_of(history), until });
                 }
             }
             _ => {}
@@ -191,6 +204,7 @@ impl Selector {
         let is_divided = histories.len() > 1;
         if pin.history != self.selection.pin.history || !is_divided {
             self.stopped.clear();
+            self.rival = None;
         }
         if pin.history != self.selection.pin.history {
             self.saved.take_if(|(history, _)| Some(*history) == abandoned);
@@ -221,6 +235,7 @@ impl Selector {
             self.selection.pin.history = Some(later);
             self.saved = None;
             self.stopped.clear();
+            self.rival = None;
         }
     }
 

@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -29,6 +30,7 @@ use self::history::Selector;
 pub use self::history::{Candidate, ELECTION_MAX, Pin, Selection, Source};
 pub(crate) use self::prober::Prober;
 pub use self::prober::{FORWARD_TIMEOUT, PORT_TIMEOUT, PROBE_TIMEOUT};
+use self::strays::has_history;
 pub(crate) use self::strays::{Expected, PeersQuestion, Vetter, Vetting};
 pub use self::waiting::{Verdict, Waiting};
 use super::router::KnownServer;
@@ -36,6 +38,7 @@ use crate::rpc::RpcClient;
 
 /// How often a client agent looks at its choice of a history, without news.
 const SELECT_INTERVAL: Duration = Duration::from_secs(2);
+const RIVAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The servers of one datacenter. Clones share the same list.
 #[derive(Debug, Clone)]
@@ -122,6 +125,25 @@ impl Servers {
         }
     }
 
+    async fn ask_rivals(&self, client: &RpcClient) {
+        let rivals = self.0.selector.lock().as_ref().map(Selector::doubtful_rivals).unwrap_or_default();
+        let ask = async |(server, history)| {
+            if has_history(client, server, history, RIVAL_TIMEOUT).await == Some(true) {
+                self.select(|selector, _| selector.note_rival(history));
+            }
+        };
+        join_all(rivals.into_iter().map(ask)).await;
+    }
+
+    /// The leader that a server names, or an empty one. `None` if no server of the expected history answers there.
+    pub(crate) async fn leader_at(&self, client: &RpcClient, server: SocketAddr, timeout: Duration) -> Option<String> {
+        let history = self.0.selection.borrow().expected_history();
+        let is_own = async { has_history(client, server, history?, timeout).await };
+
+        let (leader, is_own) = tokio::join!(client.leader_named_by(server, timeout), is_own);
+        leader.filter(|_| is_own != Some(false))
+    }
+
     /// Sets the history that a server expects of its peers.
     pub(crate) fn expect_history(&self, history: Option<u64>) {
         self.0.selection.send_modify(|selection| selection.pin.history = history);
@@ -189,6 +211,7 @@ impl Servers {
             loop {
                 sleep(SELECT_INTERVAL).await;
                 self.select(|_, _| {});
+                self.ask_rivals(client).await;
                 self.ping_if_divided();
             }
         };

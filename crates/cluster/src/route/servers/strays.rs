@@ -122,6 +122,16 @@ async fn vet(client: RpcClient, address: SocketAddr, others: Expected, successor
     Ok(())
 }
 
+/// `None` if the server does not say.
+pub(super) async fn has_history(
+    client: &RpcClient,
+    server: SocketAddr,
+    history: u64,
+    timeout: Duration,
+) -> Option<bool> {
+    peers_of(client, server, Some(history), timeout).await.ok().map(|peers| !peers.is_empty())
+}
+
 /// The addresses in a server's Raft configuration. It names none if it has another history.
 pub(super) async fn peers_of(
     client: &RpcClient,

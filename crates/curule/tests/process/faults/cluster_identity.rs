@@ -248,6 +248,7 @@ fn a_server_at_the_address_of_the_old_one_gets_writes_only_if_it_lets_the_agent_
         let home = client_home("c1", slow, &old);
         let agent = home.start_alone();
         wait_until("it reads from the old server", || reads(&agent, "s1"));
+        wait_until("it has a name", || agent.dig("consul.service.consul", "A").ask().answer.len() == 1);
         tag(&agent, "s1", CLUSTER);
 
         agent.signal(Signal::SIGSTOP);
@@ -266,6 +267,14 @@ fn a_server_at_the_address_of_the_old_one_gets_writes_only_if_it_lets_the_agent_
         } else {
             await_cause(&agent, "", "awaiting_history", "servers of another history answer");
             agent.put("/v1/kv/owner", "c1").status(500).contains("No cluster leader");
+            assert_eq!(agent.dig("consul.service.consul", "A").ask().answer.len(), 1, "from its memory");
+
+            let is_in_outage = || {
+                let log = home.log();
+                log.rfind("no leader can be reached") > log.rfind("a leader can be reached again")
+            };
+            wait_until("it notices the outage", is_in_outage);
+            assert_throughout(Duration::from_secs(3), "the foreign leader does not end it", is_in_outage);
         }
         assert_eq!(reads(&new, "c1"), is_rebuilt);
     }

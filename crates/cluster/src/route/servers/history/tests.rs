@@ -56,7 +56,9 @@ impl Agent {
         self.after(Duration::ZERO)
     }
 
+    /// The servers of other histories answer too.
     fn hears(&mut self, server: &str, reply: Reply) -> String {
+        self.selector.doubtful_rivals().into_iter().for_each(|(_, history)| self.selector.note_rival(history));
         self.selector.take_reply(address(server), reply, self.now);
         self.after(Duration::ZERO)
     }
@@ -216,6 +218,16 @@ fn a_server_of_another_history_at_an_old_address_counts_as_stopped() {
     assert_eq!(agent.hears("A", stranger), "AB");
     assert_eq!(agent.hears("B", Reply::PingRefused), "Anew");
     assert_eq!(agent.hears("A", stranger), "Anew", "a late reply is about the old history");
+}
+
+#[test]
+fn a_history_that_only_gossip_lists_is_no_reason_to_wait() {
+    let mut agent = follows(&[("A:2:6", "A"), ("A:2:6 B:1:5", "A")]);
+    assert_eq!(agent.selector.doubtful_rivals(), [(address("B"), 5)]);
+
+    agent.selector.note_rival(6);
+    agent.selector.take_reply(address("A"), leads(), agent.now);
+    assert_eq!(agent.sees("!A:2:6 B:1:5"), "B");
 }
 
 #[test]
