@@ -83,7 +83,7 @@ impl Agent {
         }
     }
 
-    /// Once gossip has given up all servers, it tries one only every 30 s, and less often in a large pool.
+    /// Once gossip has given up all voters, it tries one only every 30 s, and less often in a large pool.
     async fn rejoin_failed_servers(&self) {
         let mut pause = PROBE_INTERVAL;
         loop {
@@ -91,7 +91,7 @@ impl Agent {
             let members = self.lan_view().unwrap_or_default();
             pause = PROBE_INTERVAL + GREETING_SPREAD_PER_MEMBER.mul_f64(members.len() as f64 * rand::random::<f64>());
 
-            let servers = || members.iter().filter(|member| member.tag("role") == "consul");
+            let servers = || members.iter().filter(|it| it.tag("role") == "consul" && !consul::is_read_replica(it));
             let failed = servers().filter(|member| member.status == MemberStatus::Failed).choose(&mut rand::rng());
             let is_needed = servers().all(|member| member.status != MemberStatus::Alive);
             let Some(failed) = failed.filter(|_| is_needed) else { continue };

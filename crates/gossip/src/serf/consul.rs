@@ -287,10 +287,15 @@ fn parse_server(member: &Member, expect_tag: &str) -> Option<Server> {
         protocol: member.tag("vsn").parse().ok()?,
         raft_protocol: number_or_zero(member, "raft_vsn")?,
         status: member.status,
-        read_replica: member.tags.contains_key("nonvoter") || member.tags.contains_key("read_replica"),
+        read_replica: is_read_replica(member),
         use_tls: member.tags.contains_key("use_tls"),
         features,
     })
+}
+
+#[must_use]
+pub fn is_read_replica(member: &Member) -> bool {
+    member.tags.contains_key("nonvoter") || member.tags.contains_key("read_replica")
 }
 
 /// Parses an optional numeric tag: zero if absent, `None` if invalid.

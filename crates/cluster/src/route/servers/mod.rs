@@ -161,8 +161,14 @@ impl Servers {
     }
 
     pub(crate) fn expected(&self) -> Expected {
-        let history = self.0.selection.borrow().expected_history();
-        Expected { servers: self.addresses(|_| true), history, chooses_history: history.is_some() }
+        let mut servers = self.addresses(|_| true);
+        let selection = self.0.selection.borrow();
+        let history = selection.expected_history();
+
+        // As in the selector, a server without a vote does not keep a history alive.
+        let has_no_vote = |address| selection.servers.iter().any(|it| it.address == address && it.history.is_none());
+        servers.retain(|server| history.is_none() || !has_no_vote(*server));
+        Expected { servers, history, chooses_history: history.is_some() }
     }
 
     pub(crate) fn vetter(&self) -> &Vetter {

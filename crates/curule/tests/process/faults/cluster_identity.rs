@@ -280,6 +280,38 @@ fn a_server_at_the_address_of_the_old_one_gets_writes_only_if_it_lets_the_agent_
     }
 }
 
+/// Rebuilds the only voter beside a read replica. Before that, the client agent must know so many servers.
+fn rebuild_beside_a_read_replica(gossip: &str, known_in_outage: &str) {
+    let config = format!(r#"{gossip} performance {{ rpc_hold_timeout = "1s" }}"#);
+    let old = founded("s1");
+    let gossip_port = lan(&old[0].1).replace("127.0.0.1:", "-serf-lan-port=");
+    let rpc_port = format!("-server-port={}", tag(&old[0].1, "s1", "port"));
+
+    let (_replica_home, replica) = server("replica", &config, &["-read-replica"], &[&old[0].1]);
+    wait_until("the replica has the key", || reads(&replica, "s1"));
+    tag(&replica, "replica", CLUSTER);
+    let (_home, agent) = client("c1", &config, &old);
+    wait_until("the agent knows both", || known_servers(&agent) == "2");
+
+    drop(old);
+    wait_until("it uses the replica", || reads(&agent, "s1") && known_servers(&agent) == known_in_outage);
+    wait_until("that has no leader", || agent.put("/v1/kv/other", "").send().text().contains("No cluster leader"));
+
+    let (_new_home, new) = server("s1", "", &["-bootstrap-expect=1", &gossip_port, &rpc_port], &[]);
+    write_owner(&new, "new");
+    wait_until("its stale reads move to the new server", || reads(&agent, "new"));
+}
+
+#[test]
+fn a_read_replica_does_not_keep_an_agent_from_quickly_rebuilt_servers() {
+    rebuild_beside_a_read_replica(r#"gossip_lan { probe_interval = "1h" gossip_interval = "1h" }"#, "2");
+}
+
+#[test]
+fn a_read_replica_does_not_keep_an_agent_from_servers_that_are_rebuilt_after_gossip_gave_them_up() {
+    rebuild_beside_a_read_replica("", "1");
+}
+
 /// Starts a stopped server as the only voter, while the others are frozen.
 fn recovered_alone(home: &Home) -> Process {
     let id = fs::read_to_string(home.data_dir().join("node-id")).expect("the server has run");

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use super::{Identity, is_live, is_live_server, is_server};
 use crate::io::Now;
+use crate::serf::consul::is_read_replica;
 use crate::serf::member::Member;
 
 /// Members that are declared dead within this time have probably failed together.
@@ -118,9 +119,10 @@ fn cluster_of(member: &Member) -> Option<u64> {
     Identity::read(&member.tags).cluster
 }
 
-/// The live servers that announce an ID.
+/// The live servers that announce an ID. Read replicas do not count, since they can never elect a leader.
 fn identified<'m>(members: impl Iterator<Item = &'m Member>) -> impl Iterator<Item = (&'m Member, u64)> {
-    members.filter(|member| is_live_server(member)).filter_map(|server| Some((server, cluster_of(server)?)))
+    let servers = members.filter(|member| is_live_server(member) && !is_read_replica(member));
+    servers.filter_map(|server| Some((server, cluster_of(server)?)))
 }
 
 /// Whether the list has a live server at the address of each of these.
