@@ -1,15 +1,18 @@
 //! Builds for other systems, and the static one, on Debian or Ubuntu. The missing tools are installed.
 
+use std::fs;
 use std::path::{Path, PathBuf, absolute};
 use std::process::Command;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 
 use crate::install::debian_packages;
 use crate::python;
-use crate::step::{cargo, output, run};
+use crate::step::{cargo, output, run, shell};
 
 const DIR: &str = "target/platforms";
+/// Only musl's `memcpy` for x86-64 has this second name.
+const MUSL_MEMCPY_ALIAS: &str = "__memcpy_fwd";
 /// Where Debian puts the C library for ARM.
 pub(crate) const ARM_ROOT: &str = "/usr/aarch64-linux-gnu";
 
@@ -82,8 +85,7 @@ impl Target {
             }
             Target::Windows => debian_packages(&["gcc-mingw-w64-x86-64", "nasm"], "Windows needs it")?,
             Target::MacArm | Target::MacIntel => {
-                let python =
-                    absolute(python::environment("zig", &["cargo-zigbuild==0.24.1", "ziglang==0.17.1"], "ziglang")?)?;
+                let python = python_with_zig()?;
                 command = Command::new(python.with_file_name("cargo-zigbuild"));
                 command.arg(subcommand).env("CARGO_ZIGBUILD_PYTHON_PATH", python);
             }
@@ -99,8 +101,37 @@ pub(crate) fn static_binary() -> Result<PathBuf> {
     add_standard_library(&triple)?;
     debian_packages(&["musl-tools"], "the binary is linked with musl")?;
 
-    run(cargo("build --locked --profile dist -p curule").args(["--target", &triple, "--target-dir", DIR]))?;
-    Ok(Path::new(DIR).join(triple).join("dist/curule"))
+    let mut build = cargo("rustc --locked --profile dist -p curule --bin curule");
+    build.args(["--target", &triple, "--target-dir", DIR]);
+    if cfg!(target_arch = "x86_64") {
+        build.args(["--", "-lstatic=copying", "-L"]).arg(copying_library()?);
+    }
+    run(&mut build)?;
+
+    let binary = Path::new(DIR).join(triple).join("dist/curule");
+    let symbols = output(Command::new("nm").arg(&binary))?;
+    ensure!(!symbols.contains(MUSL_MEMCPY_ALIAS), "the linker has taken musl's slow memcpy");
+    Ok(binary)
+}
+
+/// Builds a library with `memcpy` and `memmove` from Zig's runtime, and returns its directory.
+///
+/// On x86-64, musl needs over ten times as long for short copies. That is a tenth of a busy server's CPU time. A link with
+/// Zig itself would lose the symbols and address randomization.
+fn copying_library() -> Result<PathBuf> {
+    let python = python_with_zig()?;
+    let dir = absolute(Path::new(DIR).join("copying"))?;
+    fs::create_dir_all(&dir)?;
+    fs::write(dir.join("copying.zig"), "")?;
+
+    let zig = "-m ziglang build-obj copying.zig -target x86_64-linux-musl -OReleaseFast -fcompiler-rt -fPIC -fstrip -ffunction-sections";
+    run(Command::new(python).args(zig.split(' ')).current_dir(&dir))?;
+    run(shell("objcopy -G memcpy -G memmove copying.o && ar rcs libcopying.a copying.o").current_dir(&dir))?;
+    Ok(dir)
+}
+
+fn python_with_zig() -> Result<PathBuf> {
+    Ok(absolute(python::environment("zig", &["cargo-zigbuild==0.24.1", "ziglang==0.17.1"], "ziglang")?)?)
 }
 
 fn add_standard_library(triple: &str) -> Result<()> {
