@@ -189,7 +189,9 @@ pub struct PeerMeta {
 /// Longest `envoy_hcp_metrics_bind_socket_dir`: with a file name it must fit a Unix socket address.
 const MAX_SOCKET_DIR_BYTES: usize = 70;
 /// Responses and files wrap a service in further levels, and their decoders stop at 128.
-const NESTING_MAX: usize = 122;
+const NESTING_MAX: usize = 121;
+/// The list of upstreams, and the upstream itself.
+const UPSTREAM_LEVELS: usize = 2;
 
 /// All errors in the mesh part of `service`, in Consul's order. `for_agent` leaves out values that an agent may
 /// still fill in (the port of a proxy).
@@ -220,10 +222,13 @@ pub fn faults(service: &NodeService, for_agent: bool) -> Vec<String> {
 }
 
 fn is_nested_too_deep(NodeService { proxy, connect, .. }: &NodeService) -> bool {
-    let configs = proxy.config.iter().chain(proxy.upstreams.iter().flat_map(|upstream| &upstream.config));
-    let values = configs.flat_map(serde_json::Map::values).chain(&proxy.envoy_extensions);
+    let own = proxy.config.iter().flat_map(serde_json::Map::values).chain(&proxy.envoy_extensions);
+    let own = own.chain(&connect.sidecar_service).map(nesting);
 
-    values.chain(&connect.sidecar_service).any(|value| nesting(value) >= NESTING_MAX)
+    let upstreams = proxy.upstreams.iter().flat_map(|upstream| &upstream.config);
+    let upstreams = upstreams.flat_map(serde_json::Map::values).map(|value| UPSTREAM_LEVELS + nesting(value));
+
+    own.chain(upstreams).any(|levels| levels >= NESTING_MAX)
 }
 
 fn nesting(value: &serde_json::Value) -> usize {
@@ -421,11 +426,13 @@ mod tests {
 
     #[test]
     fn settings_that_later_decoders_would_refuse_are_refused_at_once() {
-        let count = |levels| {
-            let config = (0..levels).fold(json!(1), |inner, _| json!({"a": inner}));
-            let service: NodeService = serde_json::from_value(json!({"Proxy": {"Config": config}})).unwrap();
+        let config = |levels| json!({"Config": (0..levels).fold(json!(1), |inner, _| json!({"a": inner}))});
+        let count = |proxy| {
+            let service: NodeService = serde_json::from_value(json!({"Proxy": proxy})).unwrap();
             faults(&service, false).len()
         };
-        assert_eq!([122, 123].map(count), [0, 1]);
+
+        assert_eq!([121, 122].map(config).map(count), [0, 1]);
+        assert_eq!([119, 120].map(|levels| json!({"Upstreams": [config(levels)]})).map(count), [0, 1]);
     }
 }
