@@ -51,6 +51,8 @@ pub struct Part {
     pub held: Vec<Arc<Response>>,
     /// Whether it counts against the agent's rate limit.
     pub is_counted: bool,
+    /// The hash of the cached response that this call refreshes. A change of permissions alters that without a new index.
+    pub cached: Option<Digest>,
 }
 
 #[derive(Debug, Clone)]
@@ -208,7 +210,11 @@ impl Answers {
             let mut held: Vec<_> = self.store.responses(&question.query).take(NAMED_MAX).cloned().collect();
             held.extend(own.filter(|own| !held.iter().any(|other| Arc::ptr_eq(own, other))));
 
-            Part { question, held, is_counted: is_first && matches!(fetch.owner, Owner::Reader(_) | Owner::Cache(_)) }
+            let entry = if let Owner::Cache(key) = &fetch.owner { self.store.peek(key) } else { None };
+            let cached = entry.and_then(|entry| entry.kept.as_ref()).map(|kept| kept.found.response.body.digest);
+
+            let is_counted = is_first && matches!(fetch.owner, Owner::Reader(_) | Owner::Cache(_));
+            Part { question, held, is_counted, cached }
         };
         let parts = fetches.iter().map(part).collect();
 

@@ -126,7 +126,7 @@ fn request(
     options: &ReadOptions,
     old: Option<&Chunked>,
 ) -> Result<Vec<u8>, msgpack::Error> {
-    let read = |Part { question, held, .. }: &Part| {
+    let read = |Part { question, held, cached, .. }: &Part| {
         let Context { query, args, may, .. } = Context::of(question);
         reuse::Read {
             method: query.spec().name.to_owned(),
@@ -134,6 +134,7 @@ fn request(
             token: may.secret().cloned().unwrap_or_default(),
             held: Octets(held.iter().flat_map(|response| response.body.digest).collect()),
             follows: if let Method::Follow(_, digest) = &call.method { Some(Octets::copied(digest)) } else { None },
+            cached: cached.map(|digest| Octets::copied(&digest)),
         }
     };
 

@@ -45,6 +45,10 @@ pub(crate) struct Read {
     /// the token's permissions change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub follows: Option<Octets>,
+    /// The hash of the response that the agent has cached. A read that waits for a higher index then also returns when
+    /// the token's permissions change, or have changed that response. Older servers ignore it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cached: Option<Octets>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -8,7 +8,7 @@ use answers::chunks::{Chunked, Piece, Positions, SMALL_BYTES_MAX};
 use answers::{Digest, READS_MAX};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use server::{CacheableResult, Encoded, QueryMeta, ReadMode, ReadOptions, Server, SharedBody};
+use server::{CacheableResult, Encoded, QueryMeta, ReadMode, ReadOptions, Registration, Server, SharedBody};
 use state::Index;
 use state::health::HealthServiceNodes;
 use state::kv::Octets;
@@ -46,6 +46,8 @@ pub(crate) async fn answer(call: Call) -> Result<Reply, Error> {
         let work_before = batch.work_bytes;
         let result = if let Some(known) = read.follows.as_ref().filter(|_| blocks) {
             in_turns(Box::pin(batch.follow(read, known, &options)).as_mut()).await
+        } else if let Some(cached) = read.cached.as_ref().filter(|_| blocks && call.server().acls_enabled()) {
+            in_turns(Box::pin(batch.refresh(read, cached, &options)).as_mut()).await
         } else {
             let running = pin!(batch.run(read, &options));
             if blocks { in_turns(running).await } else { running.await }
@@ -89,13 +91,39 @@ impl<'a> Batch<'a> {
             return Ok(current);
         }
         let blocking = ReadOptions { min_index: Index(current.index), ..options.clone() };
+        self.run_until(&permissions, read, &blocking).await
+    }
+
+    /// See [`Read::cached`].
+    async fn refresh(&mut self, read: &'a Read, cached: &Octets, options: &ReadOptions) -> Result<ReadResult, Error> {
+        // If the token is unknown, the read itself decides whether this server may only lack it.
+        let Ok(Some(permissions)) = self.call.server().watch_token(read.token.expose()) else {
+            return Box::pin(self.run(read, options)).await;
+        };
+
+        // The permissions may have changed between two calls.
+        let current = Box::pin(self.run(read, &ReadOptions { min_index: Index(0), ..options.clone() })).await?;
+        if current.digest != *cached && current.index >= options.min_index.0 {
+            return Ok(current);
+        }
+        self.run_until(&permissions, read, options).await
+    }
+
+    /// Runs a blocking read. If the permissions change first, it returns what the token may see now.
+    async fn run_until(
+        &mut self,
+        permissions: &Registration,
+        read: &'a Read,
+        options: &ReadOptions,
+    ) -> Result<ReadResult, Error> {
         tokio::select! {
             biased;
             () = permissions.touched() => {}
-            changed = self.run(read, &blocking) => return changed,
+            changed = self.run(read, options) => return changed,
         }
+
         self.last_token = None;
-        Box::pin(self.run(read, &at_once)).await
+        Box::pin(self.run(read, &ReadOptions { min_index: Index(0), ..options.clone() })).await
     }
 
     async fn run(&mut self, read: &'a Read, options: &ReadOptions) -> Result<ReadResult, Error> {

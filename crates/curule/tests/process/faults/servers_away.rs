@@ -324,8 +324,17 @@ fn a_cached_watch_goes_on_when_the_server_is_back() {
 
 #[test]
 fn the_cache_forgets_what_a_token_may_no_longer_see() {
+    change_permissions_of_cached_reads("0s");
+}
+
+#[test]
+fn the_cache_follows_permissions_before_the_cached_token_expires() {
+    change_permissions_of_cached_reads("1h");
+}
+
+fn change_permissions_of_cached_reads(ttl: &str) {
     let acl = format!(
-        r#"acl {{ enabled = true default_policy = "deny" token_ttl = "0s"
+        r#"acl {{ enabled = true default_policy = "deny" token_ttl = "{ttl}" policy_ttl = "{ttl}" role_ttl = "{ttl}"
             tokens {{
                 initial_management = "{ROOT}" agent = "{ROOT}" default = "{ROOT}" agent_recovery = "{RECOVERY}"
             }} }}"#
