@@ -145,8 +145,8 @@ impl Answers {
         }
 
         self.remove_entry(key);
-        if let Some((oldest, _)) = self.cache.all.peek_lru().filter(|_| self.cache.len() >= ENTRIES_MAX) {
-            self.remove_entry(*oldest);
+        if let Some(excess) = self.excess_subscription() {
+            self.remove_entry(excess);
         }
 
         let subscription = Subscription {
@@ -167,6 +167,19 @@ impl Answers {
         None
     }
 
+    /// The entry that makes room in a full cache. Names that are gone go first, unless a reader waits for them.
+    fn excess_subscription(&self) -> Option<Digest> {
+        let (oldest, _) = self.cache.all.peek_lru().filter(|_| self.cache.len() >= ENTRIES_MAX)?;
+        let gone = self.cache.all.iter().rfind(|(key, own)| own.readers.is_empty() && self.finds_nothing(key));
+
+        Some(*gone.map_or(oldest, |(key, _)| key))
+    }
+
+    fn finds_nothing(&self, key: &Digest) -> bool {
+        let kept = self.store.peek(key).and_then(|entry| entry.kept.as_ref());
+        kept.is_some_and(|kept| kept.found.response.is_empty)
+    }
+
     /// Its readers get this event. The entry must be removed too.
     pub(crate) fn unsubscribe(&mut self, key: Digest, event: &Event) {
         let Some(subscription) = self.cache.all.pop(&key) else { return };
@@ -179,8 +192,7 @@ impl Answers {
     }
 
     pub(crate) fn expire_cached(&mut self, key: Digest) {
-        let kept = self.store.peek(&key).and_then(|entry| entry.kept.as_ref());
-        let ttl = if kept.is_some_and(|kept| kept.found.response.is_empty) { EMPTY_TTL } else { TTL };
+        let ttl = if self.finds_nothing(&key) { EMPTY_TTL } else { TTL };
 
         match self.cache.all.peek(&key).map(|subscription| subscription.read_at + ttl) {
             // The answer may become empty meanwhile.

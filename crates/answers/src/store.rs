@@ -1,5 +1,8 @@
 //! The entries and their memory. In each class, those that were used least recently go first.
 //!
+//! Tokens that come and go leave old versions of a changing response behind. Once those fill a third of a class, their
+//! entries go before all others.
+//!
 //! Invariants: a response counts once, however many entries have it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,6 +18,8 @@ use crate::{Digest, Response, Serial, response};
 
 /// The memory of an entry of each class, besides its responses.
 const ENTRY_BYTES: [usize; 2] = [1536, 768];
+/// The other responses to a query are old versions. While a change spreads, its watchers hold two.
+const CURRENT_VERSIONS: usize = 2;
 
 /// Reads of one class do not displace the entries of the other.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -77,6 +82,19 @@ impl Holding {
     }
 }
 
+/// The memory of these responses in each class.
+fn cost_of(holdings: &[Holding], bytes_max: [usize; 2]) -> [usize; 2] {
+    let mut sum = [0; 2];
+    for (class, bytes) in holdings.iter().filter_map(|holding| holding.cost(bytes_max)) {
+        sum[class] += bytes;
+    }
+    sum
+}
+
+fn current(all: &[Holding]) -> &[Holding] {
+    &all[all.len().saturating_sub(CURRENT_VERSIONS)..]
+}
+
 pub(crate) struct Store {
     lists: [LruCache<Digest, Entry>; 2],
     /// The responses to each query, the newest last.
@@ -85,6 +103,8 @@ pub(crate) struct Store {
     families: BTreeSet<(Digest, Digest)>,
     too_large: Vec<Digest>,
     response_bytes: [usize; 2],
+    /// The part of it that is not in old versions.
+    current_bytes: [usize; 2],
     bytes_max: [usize; 2],
 }
 
@@ -96,6 +116,7 @@ impl Store {
             families: BTreeSet::new(),
             too_large: Vec::new(),
             response_bytes: [0; 2],
+            current_bytes: [0; 2],
             bytes_max,
         }
     }
@@ -177,7 +198,21 @@ impl Store {
     /// The next entry that has to go.
     pub(crate) fn excess(&mut self) -> Option<Digest> {
         let full = (0..2).find(|class| self.bytes()[*class] > self.bytes_max[*class]);
-        self.too_large.pop().or_else(|| Some(*self.lists[full?].peek_lru()?.0))
+        self.too_large.pop().or_else(|| self.least_useful(full?))
+    }
+
+    fn least_useful(&self, class: usize) -> Option<Digest> {
+        let list = &self.lists[class];
+        let old_bytes = self.response_bytes[class] - self.current_bytes[class];
+        let old = (old_bytes >= self.bytes_max[class] / 3).then(|| list.iter().rfind(|(_, entry)| self.is_old(entry)));
+
+        old.flatten().or_else(|| list.peek_lru()).map(|(key, _)| *key)
+    }
+
+    fn is_old(&self, entry: &Entry) -> bool {
+        entry.kept.as_ref().map(|kept| &kept.found.response).is_some_and(|own| {
+            !self.responses(&own.query).take(CURRENT_VERSIONS).any(|current| Arc::ptr_eq(current, own))
+        })
     }
 
     fn count(&mut self, (class, responses): Charge, step: isize) {
@@ -190,6 +225,8 @@ impl Store {
 
     fn recharge(&mut self, response: &Arc<Response>, change: impl FnOnce(&mut Holding)) {
         let all = self.held.entry(response.query).or_default();
+        let before = cost_of(current(all), self.bytes_max);
+
         let at = all.iter().rposition(|holding| Arc::ptr_eq(&holding.response, response)).unwrap_or(all.len());
         if at == all.len() {
             all.reserve_exact(1);
@@ -202,8 +239,13 @@ impl Store {
         change(&mut all[at]);
         match all[at].cost(self.bytes_max) {
             Some((class, bytes)) => self.response_bytes[class] += bytes,
-            None if all.len() == 1 => drop(self.held.remove(&response.query)),
             None => drop(all.remove(at)),
+        }
+
+        let after = cost_of(current(all), self.bytes_max);
+        self.current_bytes = [0, 1].map(|class| self.current_bytes[class] + after[class] - before[class]);
+        if all.is_empty() {
+            self.held.remove(&response.query);
         }
     }
 }

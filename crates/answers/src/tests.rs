@@ -409,3 +409,32 @@ fn the_watch_of_a_name_that_is_gone_ends_within_an_hour() {
     rig.pass(DAY_MS / 24);
     assert_eq!(rig.calls.len(), 0);
 }
+
+#[test]
+fn names_that_are_gone_do_not_end_the_watch_of_another_name() {
+    let mut rig = Rig::new(1 << 30, 10);
+    rig.ask(cached("database", 1));
+
+    rig.size = 0;
+    for job in 0..1100 {
+        rig.ask(cached(job, 1));
+    }
+    assert_eq!(rig.calls.len(), 1024);
+    assert_ne!(rig.ask(cached("database", 1)).origin, Origin::Server);
+}
+
+#[test]
+fn old_versions_of_changing_responses_do_not_displace_another_name() {
+    let mut rig = Rig::new(300_000, 10);
+    rig.ask(read("database", 0));
+
+    rig.size = 15_000;
+    for job in 1..100 {
+        rig.index += 1;
+        rig.ask(read(job % 4, job));
+    }
+    assert!(rig.answers.bytes()[0] <= 300_000);
+
+    let has = |read: Read| rig.answers.store.peek(&read.question.key).is_some();
+    assert_eq!([read("database", 0), read(1, 1), read(2, 90)].map(has), [true, false, true]);
+}
