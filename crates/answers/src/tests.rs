@@ -438,3 +438,16 @@ fn old_versions_of_changing_responses_do_not_displace_another_name() {
     let has = |read: Read| rig.answers.store.peek(&read.question.key).is_some();
     assert_eq!([read("database", 0), read(1, 1), read(2, 90)].map(has), [true, false, true]);
 }
+
+#[test]
+fn a_failed_write_is_repeated_although_the_budget_is_used_up() {
+    let mut rig = Rig::new(1 << 20, 10);
+    rig.handle(Input::Saved(Some(100_000_000)));
+    rig.handle(Input::Saved(None));
+
+    let written = [29_000, 2000, 60_000].map(|millis| {
+        rig.pass(millis);
+        rig.saved_bytes
+    });
+    assert_eq!(written, [0, 10, 10]);
+}

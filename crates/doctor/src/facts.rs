@@ -128,6 +128,8 @@ pub struct Process {
     /// Why this client agent does not use the servers that run; empty if it does.
     pub server_refusal: String,
     pub saved_answers_age_seconds: Option<u64>,
+    /// Why this client agent cannot save its answers; empty if it can.
+    pub saved_answers_fault: String,
     pub check_runs: CheckRuns,
 }
 

@@ -34,6 +34,7 @@ pub const GOSSIPED: &[&Kind] = &[
     &LOG_BLOCKED,
     &REGISTRATIONS_NOT_STORED,
     &CHECKS_LATE,
+    &ANSWERS_NOT_SAVED,
 ];
 
 /// Those of `server::TroubleKind` have its names as their codes.
@@ -80,6 +81,7 @@ pub const ALL: &[&Kind] = &[
     &PACKET_LOSS,
     &DUPLICATE_NODE,
     &OFFLINE_DISCOVERY,
+    &ANSWERS_NOT_SAVED,
     &AWAITING_HISTORY,
     &CLIENTS_FAILED,
     &CLIENTS_REPORT,
@@ -490,6 +492,16 @@ pub(crate) const OFFLINE_DISCOVERY: Kind = Kind {
     summary: "A client agent answers discovery from what it last saw",
     remedy: "Bring the servers back. Until then, new instances and names that it has not seen cannot be found.",
     manual: "docs/cluster/without-servers.md#what-works",
+    is_logged_elsewhere: true,
+};
+
+pub(crate) const ANSWERS_NOT_SAVED: Kind = Kind {
+    code: "answers_not_saved",
+    severity: Warning,
+    summary: "A client agent cannot save its answers for an outage",
+    remedy: "Free space on the disk of the data directory, or repair it. Until then, a restart during an outage loses \
+             the latest answers.",
+    manual: "docs/cluster/without-servers.md#restarts",
     is_logged_elsewhere: true,
 };
 

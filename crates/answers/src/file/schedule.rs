@@ -44,6 +44,7 @@ impl Urgency {
 pub(crate) struct Schedule {
     unsaved: Option<Urgency>,
     is_writing: bool,
+    has_failed: bool,
     written_at: Duration,
     /// When the budget has paid for all writes so far.
     paid_at: Duration,
@@ -73,7 +74,13 @@ impl Answers {
             return;
         };
         let affordable = self.saving.paid_at.saturating_sub(Duration::from_secs_f64(credit / BYTES_PER_SECOND));
-        self.timers.set(Timer::Save, affordable.max(self.saving.written_at + pause).max(self.now.time + DELAY));
+        let mut due = affordable.max(self.saving.written_at + pause);
+
+        // The budget has allowed the failed write, and has not paid for its content.
+        if self.saving.has_failed {
+            due = due.min(self.saving.written_at + ROUTINE_PAUSE);
+        }
+        self.timers.set(Timer::Save, due.max(self.now.time + DELAY));
     }
 
     pub(crate) fn save(&mut self) {
@@ -88,6 +95,7 @@ impl Answers {
         self.saving = Schedule {
             unsaved: self.saving.unsaved.or(bytes.is_none().then_some(Urgency::Routine)),
             is_writing: false,
+            has_failed: bytes.is_none(),
             written_at: self.now.time,
             paid_at: self.saving.paid_at.max(self.now.time) + cost,
             whole_at: bytes.map(|_| self.saving.began_at).or(self.saving.whole_at),

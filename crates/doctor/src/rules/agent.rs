@@ -5,10 +5,10 @@ use wire::time::GoTime;
 use super::span;
 use crate::facts::{AgentFacts, Certificate, CheckRuns, Facts, Gossip, Process, Server, Token, Trouble};
 use crate::kinds::{
-    self, CERTIFICATE_EXPIRED, CERTIFICATE_EXPIRING, CERTIFICATE_NOT_YET_VALID, CHECKS_LATE, DUPLICATE_NODE, Kind,
-    LATER_TROUBLE, LOG_BLOCKED, MESH_CERTIFICATE_EXPIRING, MESH_CERTIFICATE_INVALID, OFFLINE_DISCOVERY, PACKET_LOSS,
-    PEER_UNREACHABLE, REGISTRATIONS_NOT_STORED, RELOAD_FAILED, RENEWAL_FAILED, TOKEN_EXPIRING, TOKEN_LACKS_PERMISSION,
-    TOKEN_REJECTED,
+    self, ANSWERS_NOT_SAVED, CERTIFICATE_EXPIRED, CERTIFICATE_EXPIRING, CERTIFICATE_NOT_YET_VALID, CHECKS_LATE,
+    DUPLICATE_NODE, Kind, LATER_TROUBLE, LOG_BLOCKED, MESH_CERTIFICATE_EXPIRING, MESH_CERTIFICATE_INVALID,
+    OFFLINE_DISCOVERY, PACKET_LOSS, PEER_UNREACHABLE, REGISTRATIONS_NOT_STORED, RELOAD_FAILED, RENEWAL_FAILED,
+    TOKEN_EXPIRING, TOKEN_LACKS_PERMISSION, TOKEN_REJECTED,
 };
 use crate::{Report, Unchecked};
 
@@ -61,6 +61,7 @@ fn is_resting(server: &Server) -> bool {
 fn check_process(node: &str, process: &Process, report: &mut Report) {
     let Process {
         saved_answers_age_seconds: _,
+        saved_answers_fault,
         server_refusal: _,
         has_failed_reload,
         blocked_logs,
@@ -80,6 +81,9 @@ fn check_process(node: &str, process: &Process, report: &mut Report) {
     }
     if !storage_fault.is_empty() {
         report.add(&REGISTRATIONS_NOT_STORED, node, storage_fault);
+    }
+    if !saved_answers_fault.is_empty() {
+        report.add(&ANSWERS_NOT_SAVED, node, saved_answers_fault);
     }
     if *answers_offline {
         report.add(&OFFLINE_DISCOVERY, node, "it reaches no leader");

@@ -86,6 +86,7 @@ impl Agent {
             answers_offline: self.cluster().is_in_outage(),
             server_refusal: self.server_refusal(depth).await.unwrap_or_default().to_owned(),
             saved_answers_age_seconds: self.age_of_saved_answers().map(|age| age.as_secs()),
+            saved_answers_fault: self.fault_of_saved_answers().unwrap_or_default(),
             check_runs: self.shared.runners.attempts.recent(),
             late_probes: self.late_probes().await.unwrap_or(0),
             doubles: self.doubles().await,

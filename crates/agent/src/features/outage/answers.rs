@@ -6,7 +6,6 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
@@ -28,9 +27,15 @@ pub(crate) struct AnswersFile {
     /// Held on the blocking thread, because a write goes on when its caller has given up.
     /// It has the ID of the whole file, once that exists.
     whole: Arc<Mutex<Option<u64>>>,
-    /// When this process has last written either file.
+    /// When this process has last written either file. `None` if the files have no answer.
     saved_at: Mutex<Option<Instant>>,
-    is_failing: AtomicBool,
+    /// Why the last write has failed.
+    fault: Mutex<Option<String>>,
+}
+
+struct Written {
+    bytes: usize,
+    has_answers: bool,
 }
 
 impl Agent {
@@ -82,15 +87,16 @@ impl Agent {
             let mut whole = whole.lock();
             let snapshot = answers.look(|all| all.snapshot(answers.now(), is_last));
             if whole.is_none() && snapshot.is_empty() {
-                return Ok(0);
+                return Ok(None);
             }
 
             let id = snapshot.id();
+            let has_answers = !snapshot.is_empty();
             let bytes = write(&path, snapshot)?;
             *whole = Some(id);
             // It no longer counts, and mostly does not exist.
             let _ = fs::remove_file(path.with_file_name(CHANGES));
-            Ok(bytes)
+            Ok(Some(Written { bytes, has_answers }))
         };
         self.note_saved(DATA_DIRECTORY.run(save).await)
     }
@@ -100,8 +106,11 @@ impl Agent {
         let whole = Arc::clone(&self.shared.answers_file.whole);
 
         let save = move || match *whole.lock() {
-            Some(id) => write(&path, answers.look(|all| all.changes(answers.now(), id))),
-            None => Ok(0),
+            Some(id) => {
+                let bytes = write(&path, answers.look(|all| all.changes(answers.now(), id)))?;
+                Ok(Some(Written { bytes, has_answers: true }))
+            }
+            None => Ok(None),
         };
         self.note_saved(DATA_DIRECTORY.run(save).await)
     }
@@ -111,16 +120,22 @@ impl Agent {
         self.shared.answers_file.saved_at.lock().map(|at| at.elapsed())
     }
 
-    fn note_saved(&self, saved: io::Result<usize>) -> Option<usize> {
+    pub(crate) fn fault_of_saved_answers(&self) -> Option<String> {
+        self.shared.answers_file.fault.lock().clone()
+    }
+
+    /// Returns how many bytes were written.
+    fn note_saved(&self, saved: io::Result<Option<Written>>) -> Option<usize> {
         let state = &self.shared.answers_file;
-        if matches!(saved, Ok(1..)) {
-            *state.saved_at.lock() = Some(Instant::now());
+        if let Ok(Some(written)) = &saved {
+            *state.saved_at.lock() = written.has_answers.then(Instant::now);
         }
 
-        if let (false, Err(error)) = (state.is_failing.swap(saved.is_err(), Ordering::Relaxed), &saved) {
+        let fault = saved.as_ref().err().map(io::Error::to_string);
+        if let (None, Err(error)) = (std::mem::replace(&mut *state.fault.lock(), fault), &saved) {
             tracing::warn!(target: "agent.offline", %error, "failed to save the last answers; they will not survive a restart");
         }
-        saved.ok()
+        Some(saved.ok()?.map_or(0, |written| written.bytes))
     }
 
     /// If the feature is turned on again, the old answers must not come back.

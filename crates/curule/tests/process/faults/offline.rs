@@ -210,6 +210,32 @@ fn a_restarted_agent_goes_on_and_finds_the_pool() {
     home.logged("ignoring the saved answers");
 }
 
+#[test]
+fn doctor_says_whether_answers_are_saved() {
+    let servers = lone_server("");
+    let _host = host(1, &servers);
+    let (home, asker) = client("asker", r#"offline_discovery { services = ["web"] }"#, &servers);
+    let folder = home.data_dir().join("offline");
+    let report = |asker: &Agent| asker.get("/v1/operator/doctor").send().json();
+    wait_until("doctor shows their age", || report(&asker)["SavedAnswersAgeSeconds"].is_u64());
+
+    asker.crash();
+    std::fs::remove_dir_all(&folder).unwrap();
+    std::fs::write(&folder, "").unwrap();
+    let asker = home.start();
+    wait_until("doctor names the fault", || report(&asker).to_string().contains("answers_not_saved"));
+
+    asker.crash();
+    kill(servers);
+    std::fs::remove_file(&folder).unwrap();
+    std::fs::create_dir(&folder).unwrap();
+    std::fs::write(folder.join("answers"), "damaged").unwrap();
+    let asker = home.start_alone();
+    assert_eq!(asker.dig("web.service.consul", "A").ask().code, SERVFAIL);
+    wait_until("the file is replaced", || std::fs::read(folder.join("answers")).unwrap() != b"damaged");
+    assert!(report(&asker)["SavedAnswersAgeSeconds"].is_null());
+}
+
 /// Waits for an answer with another index.
 fn next(agent: &Agent, path: &str, known: &Answer) -> Answer {
     let answer = agent.get(format!("{path}&index={}&wait=18s", known.index())).status(200);
