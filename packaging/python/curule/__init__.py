@@ -58,6 +58,7 @@ def dev_agent(*flags: str, timeout: float = 60) -> Iterator[Agent]:
             subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=log)
         )
         stack.callback(process.kill)
+        stack.enter_context(_guard(process.pid, log_file.parent))
 
         line = _first_line(process, timeout)
         if not line.startswith(b"{"):
@@ -65,21 +66,29 @@ def dev_agent(*flags: str, timeout: float = 60) -> Iterator[Agent]:
                 f"the agent was not ready within {timeout} s, or has ended:\n{log_file.read_text(errors='replace')}"
             )
 
-        # A runner that is killed runs no cleanup. Its end closes this pipe.
-        if sys.platform != "win32":
-            guard = [
-                "/bin/sh",
-                "-c",
-                'read -r line; kill -KILL "$0"; rm -r "$1"',
-                str(process.pid),
-                str(log_file.parent),
-            ]
-            stack.callback(stack.enter_context(subprocess.Popen(guard, stdin=subprocess.PIPE)).kill)
-
         told = json.loads(line)
         agent = Agent(told["host"] or "", told["port"] or -1, told["dns_port"] or -1, told["url"] or "", log_file)
         stack.callback(_set_variables, _set_variables(_variables_for(agent)))
         yield agent
+
+
+@contextmanager
+def _guard(pid: int, directory: Path) -> Iterator[None]:
+    """A runner that is killed runs no cleanup. Its end closes a pipe, and a shell then cleans up."""
+    if sys.platform == "win32":
+        yield
+        return
+
+    # In its own session, the shell outlives a signal to the runner's process group.
+    command = ["/bin/sh", "-c", 'read -r line; kill -KILL "$0"; rm -r "$1"', str(pid), str(directory)]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.DEVNULL, start_new_session=True) as shell:
+        assert shell.stdin
+        # A forked child must not hold the pipe open.
+        os.register_at_fork(after_in_child=shell.stdin.close)
+        try:
+            yield
+        finally:
+            shell.kill()
 
 
 def _variables_for(agent: Agent) -> dict[str, str | None]:

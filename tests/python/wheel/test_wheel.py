@@ -96,6 +96,47 @@ show()
             Wait(30).until("the port is closed", lambda: is_closed(port))
             Wait(30).until("the log is gone", lambda: not any(self.home.glob("curule-*")))
 
+    def test_the_agent_and_its_files_go_with_a_signal_to_the_runners_group(self) -> None:
+        for signal in ("SIGHUP", "SIGTERM", "SIGKILL"):
+            with self.subTest(signal):
+                self.check_nothing_is_left(f"os.killpg(0, signal.{signal})")
+
+    def test_a_forked_child_does_not_keep_the_agent_of_a_killed_runner(self) -> None:
+        self.check_nothing_is_left("os.kill(os.getpid(), 9) if os.fork() else sys.stdin.read()")
+
+    def check_nothing_is_left(self, end: str) -> None:
+        """The runner has a process group of its own. Its standard input stays open until the check is over."""
+        directory = Path(tempfile.mkdtemp(dir=self.home))
+        program = f"""
+import curule, os, signal, sys
+signal.signal(signal.SIGHUP, signal.SIG_DFL)
+with curule.dev_agent() as agent:
+    print(agent.port, flush=True)
+    {end}
+"""
+        with subprocess.Popen(
+            [self.python, "-c", program],
+            env=self.environment | {"TMPDIR": str(directory)},
+            cwd=self.home,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            start_new_session=True,
+        ) as runner:
+            assert runner.stdout
+            port = int(runner.stdout.readline())
+            Wait(30).until("the port is closed", lambda: is_closed(port))
+            Wait(30).until("the directory is gone", lambda: not any(directory.iterdir()))
+
+    def test_an_agent_goes_with_a_runner_that_is_killed_during_its_start(self) -> None:
+        directory = Path(tempfile.mkdtemp(dir=self.home))
+        program = """
+import curule, os
+curule._first_line = lambda *_: os.kill(os.getpid(), 9)
+with curule.dev_agent(): pass
+"""
+        self.assertEqual(self.run_python("-c", program, TMPDIR=str(directory)).returncode, -9)
+        Wait(30).until("the directory is gone", lambda: not any(directory.iterdir()))
+
 
 def is_closed(port):
     with socket.socket() as probe:
