@@ -53,9 +53,13 @@ def dev_agent(*flags: str, timeout: float = 60) -> Iterator[Agent]:
         log_file = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="curule-"))) / "agent.log"
         log = stack.enter_context(log_file.open("wb"))
 
+        # Handlers and checks must not reach a real cluster, not even at the default address. Nothing listens on port 0.
+        environment = {name: value for name, value in os.environ.items() if not name.startswith("CONSUL_")}
+        environment["CONSUL_HTTP_ADDR"] = "127.0.0.1:0"
+
         command = [str(binary()), "agent", "-dev", "-free-ports", "-log-level=info", *flags]
         process = stack.enter_context(
-            subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=log)
+            subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=log)
         )
         stack.callback(process.kill)
         stack.enter_context(_guard(process.pid, log_file.parent))

@@ -63,6 +63,16 @@ show()
         done = self.run_python("-c", program, http_proxy="http://127.0.0.1:1", **own)
         self.assertEqual(done.stdout, f"[]\n{sorted(own.items())}\n", done.stderr)
 
+    def test_a_watch_handler_does_not_address_the_users_cluster(self) -> None:
+        program = """
+import curule, os
+os.mkfifo("seen")
+with curule.dev_agent('-hcl=watches = [{ type = "nodes", args = ["/bin/sh", "-c", "env >seen"] }]'):
+    print(sorted({line for line in open("seen").read().splitlines() if line.startswith("CONSUL_HTTP")}))
+"""
+        done = self.run_python("-c", program, CONSUL_HTTP_ADDR="127.0.0.1:1", CONSUL_HTTP_TOKEN="secret")
+        self.assertEqual(done.stdout, "['CONSUL_HTTP_ADDR=127.0.0.1:0']\n", done.stderr)
+
     def test_a_failed_test_shows_the_log(self):
         (self.home / "test_fails.py").write_text("def test_it(curule): assert False")
         self.assertIn("agent running", self.run_python("-m", "pytest", "test_fails.py").stdout)
