@@ -2,6 +2,7 @@
 
 import os
 from typing import Any
+from unittest.mock import patch
 
 DEFAULT = "127.0.0.1:8500"
 
@@ -23,7 +24,11 @@ def client() -> Any:
     import consul
 
     scheme, host, port = location()
-    return consul.Consul(host=host, port=port, scheme=scheme, token=os.environ.get("CONSUL_HTTP_TOKEN"))
+    # python-consul prefers these variables to its arguments, and refuses an address with a scheme.
+    with patch.dict(os.environ):
+        os.environ.pop("CONSUL_HTTP_ADDR", None)
+        os.environ.pop("CONSUL_HTTP_SSL", None)
+        return consul.Consul(host=host, port=port, scheme=scheme, token=os.environ.get("CONSUL_HTTP_TOKEN"))
 
 
 def url(path: str) -> str:

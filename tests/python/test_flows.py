@@ -182,6 +182,14 @@ class Flows(Case):
         run("discover_fastest", name, code=1)
         run("deregister", instance, code=1)
 
+    def test_the_address_may_have_a_scheme(self) -> None:
+        environment = os.environ | {"CONSUL_HTTP_ADDR": agent.url("")}
+        done = subprocess.run(
+            [sys.executable, EXAMPLES / "list_services.py"],
+            capture_output=True, text=True, timeout=30, check=False, env=environment,
+        )
+        self.assertIn("consul", done.stdout, done.stderr)
+
 
 class Api(Case):
     """The wider client API, area by area."""
