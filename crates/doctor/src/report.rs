@@ -86,7 +86,7 @@ pub struct Report {
     pub findings: Vec<Finding>,
     pub unchecked: Vec<Unchecked>,
     pub backups: Vec<LastBackup>,
-    /// The time since the asked client agent has last saved its answers.
+    /// The age of the newest answer that the asked client agent has saved for an outage.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub saved_answers_age_seconds: Option<u64>,
 }

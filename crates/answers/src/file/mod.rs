@@ -198,6 +198,12 @@ impl Saved {
         self.answers.is_empty()
     }
 
+    /// When a server has last confirmed any of the answers, in seconds since 1970. `None` without answers.
+    #[must_use]
+    pub fn confirmed_at(&self) -> Option<i64> {
+        self.answers.iter().map(|row| self.at.saturating_sub_unsigned(row.age_s)).max()
+    }
+
     /// The pieces of the file. The responses are not copied.
     #[must_use]
     pub fn encode(mut self) -> Vec<Bytes> {

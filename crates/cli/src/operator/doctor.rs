@@ -99,7 +99,11 @@ fn pretty(
         let _ = write!(text, "\n  {target}: {last}");
     }
     if let Some(age) = saved_answers_age_seconds.map(Duration::from_secs) {
-        let _ = write!(text, "\n\nThis agent saved its answers for an outage {} ago.", GoDuration::from(age));
+        let _ = write!(
+            text,
+            "\n\nThe newest answer that this agent has saved for an outage is {} old.",
+            GoDuration::from(age)
+        );
     }
     if !unchecked.is_empty() {
         text.push_str("\n\nUnchecked:");

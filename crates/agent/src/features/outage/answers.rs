@@ -6,7 +6,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use std::{fs, io};
 
 use answers::Input;
@@ -27,15 +27,10 @@ pub(crate) struct AnswersFile {
     /// Held on the blocking thread, because a write goes on when its caller has given up.
     /// It has the ID of the whole file, once that exists.
     whole: Arc<Mutex<Option<u64>>>,
-    /// When this process has last written either file. `None` if the files have no answer.
-    saved_at: Mutex<Option<Instant>>,
+    /// The [`Saved::confirmed_at`] of both files together.
+    confirmed_at: Arc<Mutex<Option<i64>>>,
     /// Why the last write has failed.
     fault: Mutex<Option<String>>,
-}
-
-struct Written {
-    bytes: usize,
-    has_answers: bool,
 }
 
 impl Agent {
@@ -60,7 +55,10 @@ impl Agent {
             io::Result::Ok(saved)
         });
         match timeout(LOAD_WAIT, load).await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
-            Ok(saved) => answers.handle(Input::Loaded(saved)),
+            Ok(saved) => {
+                *self.shared.answers_file.confirmed_at.lock() = saved.confirmed_at();
+                answers.handle(Input::Loaded(saved));
+            }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => tracing::warn!(target: "agent.offline", path = shown, %error, "ignoring the saved answers"),
         }
@@ -82,21 +80,23 @@ impl Agent {
             return Some(0);
         };
         let whole = Arc::clone(&self.shared.answers_file.whole);
+        let confirmed_at = Arc::clone(&self.shared.answers_file.confirmed_at);
 
         let save = move || {
             let mut whole = whole.lock();
             let snapshot = answers.look(|all| all.snapshot(answers.now(), is_last));
             if whole.is_none() && snapshot.is_empty() {
-                return Ok(None);
+                return Ok(0);
             }
 
             let id = snapshot.id();
-            let has_answers = !snapshot.is_empty();
+            let newest = snapshot.confirmed_at();
             let bytes = write(&path, snapshot)?;
             *whole = Some(id);
+            *confirmed_at.lock() = newest;
             // It no longer counts, and mostly does not exist.
             let _ = fs::remove_file(path.with_file_name(CHANGES));
-            Ok(Some(Written { bytes, has_answers }))
+            Ok(bytes)
         };
         self.note_saved(DATA_DIRECTORY.run(save).await)
     }
@@ -104,20 +104,29 @@ impl Agent {
     async fn save_changes(&self) -> Option<usize> {
         let (path, answers) = self.outage_file(CHANGES).zip(self.cluster().offline_answers().cloned())?;
         let whole = Arc::clone(&self.shared.answers_file.whole);
+        let confirmed_at = Arc::clone(&self.shared.answers_file.confirmed_at);
 
-        let save = move || match *whole.lock() {
-            Some(id) => {
-                let bytes = write(&path, answers.look(|all| all.changes(answers.now(), id)))?;
-                Ok(Some(Written { bytes, has_answers: true }))
-            }
-            None => Ok(None),
+        let save = move || {
+            let whole = whole.lock();
+            let Some(id) = *whole else { return Ok(0) };
+
+            let changes = answers.look(|all| all.changes(answers.now(), id));
+            let newest = changes.confirmed_at();
+            let bytes = write(&path, changes)?;
+
+            let mut confirmed_at = confirmed_at.lock();
+            *confirmed_at = newest.max(*confirmed_at);
+            Ok(bytes)
         };
         self.note_saved(DATA_DIRECTORY.run(save).await)
     }
 
-    /// `None` until this process has saved an answer.
+    /// The age of the newest answer on disk. Writing it again during an outage makes it no younger.
     pub(crate) fn age_of_saved_answers(&self) -> Option<Duration> {
-        self.shared.answers_file.saved_at.lock().map(|at| at.elapsed())
+        let confirmed_at = (*self.shared.answers_file.confirmed_at.lock())?;
+        let age_s = self.cluster().offline_answers()?.now().wall.saturating_sub(confirmed_at);
+
+        Some(Duration::from_secs(age_s.try_into().unwrap_or(0)))
     }
 
     pub(crate) fn fault_of_saved_answers(&self) -> Option<String> {
@@ -125,17 +134,13 @@ impl Agent {
     }
 
     /// Returns how many bytes were written.
-    fn note_saved(&self, saved: io::Result<Option<Written>>) -> Option<usize> {
+    fn note_saved(&self, saved: io::Result<usize>) -> Option<usize> {
         let state = &self.shared.answers_file;
-        if let Ok(Some(written)) = &saved {
-            *state.saved_at.lock() = written.has_answers.then(Instant::now);
-        }
-
         let fault = saved.as_ref().err().map(io::Error::to_string);
         if let (None, Err(error)) = (std::mem::replace(&mut *state.fault.lock(), fault), &saved) {
             tracing::warn!(target: "agent.offline", %error, "failed to save the last answers; they will not survive a restart");
         }
-        Some(saved.ok()?.map_or(0, |written| written.bytes))
+        saved.ok()
     }
 
     /// If the feature is turned on again, the old answers must not come back.

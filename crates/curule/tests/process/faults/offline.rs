@@ -236,6 +236,32 @@ fn doctor_says_whether_answers_are_saved() {
     assert!(report(&asker)["SavedAnswersAgeSeconds"].is_null());
 }
 
+#[test]
+fn saving_answers_again_does_not_make_them_younger() {
+    const HOUR_S: i64 = 3600;
+
+    let servers = lone_server("");
+    let _host = host(1, &servers);
+    let clock = WrongClock::new();
+    let home = clock.rules(client_home("asker", r#"offline_discovery { services = ["web"] }"#, &servers));
+    let asker = home.start();
+    let age = |asker: &Agent| asker.get("/v1/operator/doctor").send().json()["SavedAnswersAgeSeconds"].as_i64();
+    wait_until("the answers are saved", || age(&asker).is_some());
+
+    asker.crash();
+    kill(servers);
+    clock.set_ahead(HOUR_S);
+    let file = || std::fs::read(home.data_dir().join("offline/answers")).unwrap();
+    let before = file();
+
+    let asker = home.start_alone();
+    assert_ne!(asker.dig("web.service.consul", "A").ask().code, SERVFAIL);
+    assert!(age(&asker) >= Some(HOUR_S), "{:?} after loading", age(&asker));
+
+    wait_until("they are saved again", || file() != before);
+    assert!(age(&asker) >= Some(HOUR_S), "{:?} after saving", age(&asker));
+}
+
 /// Waits for an answer with another index.
 fn next(agent: &Agent, path: &str, known: &Answer) -> Answer {
     let answer = agent.get(format!("{path}&index={}&wait=18s", known.index())).status(200);
