@@ -199,7 +199,7 @@ async fn resolve_until(
 ) -> Result<Vec<SocketAddr>, DialError> {
     let fail = |cause| DialError { network, address: None, cause };
     let (host, port) = split_host_port(address).map_err(fail)?;
-    let port = port_number(network, port).map_err(fail)?;
+    let port = port_number(network, port).await.map_err(fail)?;
     if host.is_empty() {
         return Ok(vec![SocketAddr::from((Ipv4Addr::LOCALHOST, port))]);
     }
@@ -278,7 +278,7 @@ pub fn split_host_port(address: &str) -> Result<(&str, &str), DialCause> {
     Ok((host, &address[colon + 1..]))
 }
 
-fn port_number(network: &'static str, port: &str) -> Result<u16, DialCause> {
+async fn port_number(network: &'static str, port: &str) -> Result<u16, DialCause> {
     if port.is_empty() {
         return Ok(0);
     }
@@ -287,26 +287,8 @@ fn port_number(network: &'static str, port: &str) -> Result<u16, DialCause> {
         let unsigned = port.strip_prefix('+').unwrap_or(port);
         return unsigned.parse().map_err(|_| DialCause::Address { address: port.to_owned(), reason: "invalid port" });
     }
-    // The names that Go knows without asking the system.
-    let known = match (network, port.to_ascii_lowercase().as_str()) {
-        (_, "domain") => Some(53),
-        ("tcp", "ftp") => Some(21),
-        ("tcp", "ftps") => Some(990),
-        ("tcp", "gopher") => Some(70),
-        ("tcp", "http") => Some(80),
-        ("tcp", "https") => Some(443),
-        ("tcp", "imap2") => Some(143),
-        ("tcp", "imap3") => Some(220),
-        ("tcp", "imaps") => Some(993),
-        ("tcp", "pop3") => Some(110),
-        ("tcp", "pop3s") => Some(995),
-        ("tcp", "smtp") => Some(25),
-        ("tcp", "submissions") => Some(465),
-        ("tcp", "ssh") => Some(22),
-        ("tcp", "telnet") => Some(23),
-        _ => None,
-    };
-    known.ok_or_else(|| DialCause::Lookup {
+
+    Box::pin(names::port(network, port)).await.ok_or_else(|| DialCause::Lookup {
         host: format!("{network}/{port}"),
         server: None,
         reason: NameError::UnknownPort,

@@ -28,7 +28,6 @@ pub(super) struct Files {
 pub(super) async fn recent() -> Arc<Files> {
     /// Callers wait for the lock while one of them reads the files.
     static CACHED: Mutex<Option<(Instant, Arc<Files>)>> = Mutex::const_new(None);
-    static LANE: LazyLock<Lane> = LazyLock::new(|| Lane::new(4));
 
     let mut cached = CACHED.lock().await;
     let (due, files) = cached.get_or_insert_with(|| (Instant::now(), Arc::default()));
@@ -37,11 +36,18 @@ pub(super) async fn recent() -> Arc<Files> {
         *due = Instant::now() + READ_INTERVAL;
 
         let last = Files::clone(files);
-        if let Ok(new) = Box::pin(timeout(READ_WAIT, LANE.run(move || read(last)))).await {
+        if let Some(new) = in_time(move || read(last)).await {
             *files = Arc::new(new);
         }
     }
     Arc::clone(files)
+}
+
+/// `None` if the disk is too slow.
+pub(super) async fn in_time<T: Send + 'static>(read: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    static LANE: LazyLock<Lane> = LazyLock::new(|| Lane::new(4));
+
+    Box::pin(timeout(READ_WAIT, LANE.run(read))).await.ok()
 }
 
 /// A file that cannot be read keeps its last content.
@@ -55,7 +61,7 @@ fn read(last: Files) -> Files {
 }
 
 /// A missing file counts as empty.
-fn content(read: io::Result<Vec<u8>>) -> Option<Vec<u8>> {
+pub(super) fn content(read: io::Result<Vec<u8>>) -> Option<Vec<u8>> {
     match read {
         Ok(file) => Some(file),
         Err(error) => (error.kind() == io::ErrorKind::NotFound).then(Vec::new),

@@ -10,6 +10,7 @@ mod exchange;
 mod files;
 mod hosts;
 mod order;
+mod ports;
 mod resolver;
 mod sources;
 mod system;
@@ -24,6 +25,7 @@ use futures_util::future::BoxFuture;
 
 pub use self::dns::{Miss, SrvTarget};
 use self::files::Files;
+pub(crate) use self::ports::port;
 pub use self::resolver::Resolver;
 use self::sources::Source;
 use self::system::Lookups;

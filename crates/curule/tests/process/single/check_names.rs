@@ -1,15 +1,17 @@
 //! Checks find names and dial wildcard addresses as Go does.
 
+use std::fmt::Display;
+
 use conformance::{Agent, eventually, json};
 
 use crate::faults::hanging_checks::replace;
 use crate::harness::Home;
 use crate::name_server::{self, Says};
-use crate::netns::in_own_network;
+use crate::netns::{self, in_own_network};
 use crate::target::{OK, Target};
 
 /// The output of the first run of a TCP check.
-fn dial(agent: &Agent, host: &str, port: u16) -> String {
+fn dial(agent: &Agent, host: &str, port: impl Display) -> String {
     let name = format!("{host}:{port}");
     agent.put_json("/v1/agent/check/register", &json!({"Name": name, "TCP": name, "Interval": "1s"})).status(200);
 
@@ -104,5 +106,19 @@ fn the_ipv6_wildcard_reaches_a_machine_without_ipv6() {
 
         reaches(&agent, "[::]", "0.0.0.0");
         assert!(dial(&agent, "[::]", 1).ends_with("connection refused"));
+    });
+}
+
+#[test]
+fn a_port_may_have_a_name_of_the_services_file() {
+    in_own_network(|_| {
+        let target = Target::start("127.0.0.9", OK);
+        let home = Home::dev();
+        // A minimal system has no such file to mount over.
+        home.write("services", &format!("shop {}/tcp\n", target.address.port()));
+        netns::run(&format!("mount --bind {} /etc", home.path().display()));
+
+        let output = dial(&home.start(), "127.0.0.9", "shop");
+        assert!(output.ends_with("Success"), "{output}");
     });
 }

@@ -7,7 +7,7 @@ mod system;
 use std::fmt;
 use std::net::IpAddr;
 
-pub use self::system::{default_interface, host_name, hosts, interfaces, nsswitch_conf, resolv_conf};
+pub use self::system::{default_interface, host_name, hosts, interfaces, nsswitch_conf, resolv_conf, services};
 
 /// One address of one network interface.
 #[derive(Debug, Clone, PartialEq, Eq)]

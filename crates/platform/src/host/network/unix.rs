@@ -23,6 +23,11 @@ pub fn hosts() -> io::Result<Vec<u8>> {
     std::fs::read("/etc/hosts")
 }
 
+/// The names of ports, in the format of services(5).
+pub fn services() -> io::Result<Vec<u8>> {
+    std::fs::read("/etc/services")
+}
+
 /// The order of the sources of names, in the format of nsswitch.conf(5). `None` if only the system's resolver knows it.
 #[must_use]
 pub fn nsswitch_conf() -> Option<io::Result<Vec<u8>>> {

@@ -15,8 +15,16 @@ pub fn host_name() -> String {
 }
 
 pub fn hosts() -> io::Result<Vec<u8>> {
+    network_file("hosts")
+}
+
+pub fn services() -> io::Result<Vec<u8>> {
+    network_file("services")
+}
+
+fn network_file(name: &str) -> io::Result<Vec<u8>> {
     let windows = std::env::var_os("SystemRoot").ok_or(io::ErrorKind::NotFound)?;
-    std::fs::read(std::path::Path::new(&windows).join(r"System32\drivers\etc\hosts"))
+    std::fs::read(std::path::Path::new(&windows).join(r"System32\drivers\etc").join(name))
 }
 
 #[must_use]
