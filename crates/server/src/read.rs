@@ -91,6 +91,12 @@ impl ReadOptions {
         if self.min_index.is_zero() { Duration::ZERO } else { self.wait }
     }
 
+    /// The options for the same query without a wait.
+    #[must_use]
+    pub fn at_once(&self) -> Self {
+        ReadOptions { min_index: Index(0), ..self.clone() }
+    }
+
     /// The options for repeating the query after this much of the wait has passed.
     #[must_use]
     pub fn after(&self, passed: Duration) -> Self {

@@ -1,9 +1,8 @@
 //! The timelines of services: `/v1/service-history/`. This is a Curule extension.
 
 use http::HeaderName;
-use server::ReadOptions;
+use state::Level;
 use state::timeline::{ServiceTimeline, Timeline, VanishedServices};
-use state::{Index, Level};
 use wire::duration::GoDuration;
 use wire::time::GoTime;
 
@@ -52,7 +51,7 @@ async fn history(api: &Api, req: &mut Request, caller: &Caller) -> Result<Reply,
         let reply = serve_query(api, req, caller, &options, &query, None, |rows| Ok(Rendered::json(&rows))).await?;
 
         let of_all = ServiceTimeline { service_name, since: query.since };
-        let at_once = ReadOptions { min_index: Index(0), ..options.read };
+        let at_once = options.read.at_once();
         let notes = match caller.cluster(api).read(&of_all, &at_once, &caller.may).await {
             Ok(found) => found.answer.notes.join(" "),
             Err(error) => format!("It is not known whether entries are missing: {error}"),

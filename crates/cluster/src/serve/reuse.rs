@@ -85,8 +85,7 @@ impl<'a> Batch<'a> {
         let Some(permissions) = self.call.server().watch_token(read.token.expose())? else {
             return Ok(ReadResult::default());
         };
-        let at_once = ReadOptions { min_index: Index(0), ..options.clone() };
-        let current = Box::pin(self.run(read, &at_once)).await?;
+        let current = self.run_at_once(read, options).await?;
         if current.digest != *known {
             return Ok(current);
         }
@@ -101,8 +100,8 @@ impl<'a> Batch<'a> {
             return Box::pin(self.run(read, options)).await;
         };
 
-        // The permissions may have changed between two calls.
-        let current = Box::pin(self.run(read, &ReadOptions { min_index: Index(0), ..options.clone() })).await?;
+        // The permissions may have changed between two calls. This mostly finds the last call's response in the cache.
+        let current = self.run_at_once(read, options).await?;
         if current.digest != *cached && current.index >= options.min_index.0 {
             return Ok(current);
         }
@@ -123,7 +122,11 @@ impl<'a> Batch<'a> {
         }
 
         self.last_token = None;
-        Box::pin(self.run(read, &ReadOptions { min_index: Index(0), ..options.clone() })).await
+        self.run_at_once(read, options).await
+    }
+
+    async fn run_at_once(&mut self, read: &'a Read, options: &ReadOptions) -> Result<ReadResult, Error> {
+        Box::pin(self.run(read, &options.at_once())).await
     }
 
     async fn run(&mut self, read: &'a Read, options: &ReadOptions) -> Result<ReadResult, Error> {
