@@ -20,6 +20,7 @@ class Application:
         self.api.http.session.headers["X-Consul-Token"] = TOKEN
         self.api.http.session.trust_env = False
 
+        self.agent = agent
         self.deployments = 0
         self.failed_lookups = 0
         self.turn = threading.Lock()
@@ -39,6 +40,7 @@ class Application:
         with self.turn:
             self.register(name)
             wait_until(f"python-consul finds {name}", is_found)
+            wait_until(f"the agent's cache has {name}", lambda: name in self.look_up_cached())
             assert self.api.agent.service.deregister(name)
             self.deployments += 1
 
@@ -62,4 +64,9 @@ class Application:
         except consul.ConsulException:
             self.failed_lookups += 1
             return None
+        return [entry["Service"]["ID"] for entry in entries]
+
+    def look_up_cached(self) -> list[str]:
+        """The agent refreshes its cache with calls of another kind. python-consul lacks the parameter."""
+        entries = self.agent.get(f"health/service/{SERVICE}?passing&cached") or []
         return [entry["Service"]["ID"] for entry in entries]
