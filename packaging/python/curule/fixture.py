@@ -1,10 +1,24 @@
 """The pytest plugin."""
 
+import os
 from collections.abc import Iterator
 
 import pytest
 
-from curule import Agent, dev_agent
+from curule import Agent, _set_variables, dev_agent
+
+
+@pytest.fixture(autouse=True)
+def _curule_variables(request: pytest.FixtureRequest) -> Iterator[None]:
+    """`monkeypatch` may end after `curule`, and bring back the stopped agent's address. This fixture ends after both."""
+    if "curule" not in request.fixturenames:
+        yield
+        return
+
+    names = ["CONSUL_HTTP_ADDR", "no_proxy", *(name for name in os.environ if name.startswith("CONSUL_"))]
+    before = {name: os.environ.get(name) for name in names}
+    yield
+    _set_variables(before)
 
 
 @pytest.fixture

@@ -63,6 +63,18 @@ show()
         done = self.run_python("-c", program, http_proxy="http://127.0.0.1:1", **own)
         self.assertEqual(done.stdout, f"[]\n{sorted(own.items())}\n", done.stderr)
 
+    def test_monkeypatch_leaves_later_tests_the_users_variables(self) -> None:
+        (self.home / "test_patches.py").write_text("""
+import os
+def test_patches(monkeypatch, curule):
+    monkeypatch.setenv("CONSUL_HTTP_ADDR", "127.0.0.1:2")
+    monkeypatch.setenv("CONSUL_HTTP_TOKEN", "patched")
+def test_later():
+    assert (os.environ.get("CONSUL_HTTP_ADDR"), os.environ.get("CONSUL_HTTP_TOKEN")) == (None, "own")
+""")
+        done = self.run_python("-m", "pytest", "test_patches.py", CONSUL_HTTP_TOKEN="own")
+        self.assertIn("2 passed", done.stdout, done.stderr)
+
     def test_a_watch_handler_does_not_address_the_users_cluster(self) -> None:
         program = """
 import curule, os
