@@ -27,7 +27,7 @@ pub use push::Receivers;
 pub use series::MAX_SERIES;
 pub use summary::{GaugeValue, MetricsSummary, PointValue, SampledValue};
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -43,8 +43,8 @@ use series::{Series, Table};
 
 /// Seconds in an interval.
 const INTERVAL: u64 = 10;
-/// How many intervals are kept, the running one included: one minute.
-const INTERVALS_KEPT: usize = 6;
+/// How many intervals wait for a slow reader of the stream: one minute.
+const STREAM_BACKLOG: usize = 6;
 /// Half of the ten-second window for Prometheus quantiles.
 const HALF_WINDOW: u64 = 5;
 /// How often the runtime gauges are set and intervals are checked for their end: at every whole second.
@@ -102,7 +102,7 @@ struct Intervals {
     /// Start of the running interval, in seconds since the epoch.
     start: u64,
     half_window: u64,
-    finished: VecDeque<Arc<MetricsSummary>>,
+    last_finished: Option<Arc<MetricsSummary>>,
 }
 
 impl Telemetry {
@@ -122,9 +122,9 @@ impl Telemetry {
             intervals: Mutex::new(Intervals {
                 start: now - now % INTERVAL,
                 half_window: now / HALF_WINDOW,
-                finished: VecDeque::new(),
+                last_finished: None,
             }),
-            finished: broadcast::channel(INTERVALS_KEPT).0,
+            finished: broadcast::channel(STREAM_BACKLOG).0,
             queues,
             pushers: Mutex::new(pushers),
         })
@@ -207,10 +207,7 @@ impl Telemetry {
         }
         let summary = Arc::new(self.summarize(intervals.start, |gauge| gauge.drain(now), |sampled| sampled.drain(now)));
         intervals.start = start;
-        if intervals.finished.len() == INTERVALS_KEPT - 1 {
-            intervals.finished.pop_front();
-        }
-        intervals.finished.push_back(Arc::clone(&summary));
+        intervals.last_finished = Some(Arc::clone(&summary));
         // Fails if there are no receivers, which is fine.
         let _ = self.finished.send(summary);
         let unused_since = now.saturating_sub(ABANDONED_AFTER.max(self.prometheus_retention));
@@ -229,7 +226,7 @@ impl Telemetry {
     pub fn snapshot_at(&self, now: SystemTime) -> Arc<MetricsSummary> {
         let mut intervals = self.intervals.lock();
         self.advance_locked(&mut intervals, unix_seconds(now));
-        match intervals.finished.back() {
+        match &intervals.last_finished {
             Some(finished) => Arc::clone(finished),
             None => Arc::new(self.summarize(
                 intervals.start,

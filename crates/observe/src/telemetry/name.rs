@@ -7,6 +7,7 @@
 //! Not here: the values.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use metrics::Key;
 
@@ -29,13 +30,16 @@ pub(super) struct Naming {
     pub(super) host: String,
 }
 
+/// A series shares them with its summaries, because even a small map takes over 500 bytes.
+pub(super) type Labels = Arc<BTreeMap<String, String>>;
+
 /// The name as it is shown.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Name {
     pub(super) text: String,
     /// The sort key: the name and the labels in the order of the call site.
     pub(super) sort_key: String,
-    pub(super) labels: BTreeMap<String, String>,
+    pub(super) labels: Labels,
     /// The series stays in the Prometheus text when it is not updated.
     pub(super) is_permanent: bool,
 }
@@ -48,7 +52,7 @@ impl Naming {
             sort_key.push_str(&spaceless(&format!(";{}={}", label.key(), label.value())));
         }
         let labels = key.labels().map(|label| (label.key().to_owned(), label.value().to_owned())).collect();
-        Name { text, sort_key, labels, is_permanent: false }
+        Name { text, sort_key, labels: Arc::new(labels), is_permanent: false }
     }
 
     pub(super) fn text(&self, kind: Kind, written: &str) -> String {

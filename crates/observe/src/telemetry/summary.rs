@@ -3,9 +3,9 @@
 //! Invariants: the lists are sorted by name and labels, and are never null, nor are the labels.
 //! Not here: how values are collected (`series`), how they become text (the caller encodes with `wire::json`).
 
-use std::collections::BTreeMap;
-
 use serde::Serialize;
+
+use super::name::Labels;
 
 /// One interval of ten seconds.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
@@ -26,7 +26,7 @@ pub struct GaugeValue {
     pub name: String,
     /// Compat: single precision, as Consul keeps and prints it.
     pub value: f32,
-    pub labels: BTreeMap<String, String>,
+    pub labels: Labels,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -49,5 +49,5 @@ pub struct SampledValue {
     pub max: f64,
     pub mean: f64,
     pub stddev: f64,
-    pub labels: BTreeMap<String, String>,
+    pub labels: Labels,
 }

@@ -76,6 +76,21 @@ fn lists_are_sorted_by_name_and_labels() {
 }
 
 #[test]
+fn only_the_last_interval_is_kept_and_it_copies_no_labels() {
+    let telemetry = telemetry(Config::default());
+    let summary_at = |seconds| {
+        with_local_recorder(&*telemetry, || gauge!("consul.instances", "service" => "web").set(1.0));
+        telemetry.snapshot_at(at(seconds))
+    };
+
+    let first = summary_at(10);
+    let second = summary_at(20);
+
+    assert_eq!(Arc::strong_count(&first), 1);
+    assert!(std::ptr::eq(&first.gauges[0].labels["service"], &second.gauges[0].labels["service"]));
+}
+
+#[test]
 fn gauges_count_up_and_down() {
     let telemetry = telemetry(Config::default());
     with_local_recorder(&*telemetry, || {
