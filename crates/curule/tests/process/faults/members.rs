@@ -540,6 +540,8 @@ fn an_expelled_leader_gets_nothing_more_and_a_host_that_was_off_catches_up() {
     sleeper.set_up("join", &[&curule(&["cluster", "invite", &address, "-token", &founder.token]).unwrap()]).unwrap();
     let client = sleeper.start();
     founder.await_current(&s2, "c1");
+    // Gossip may find it first. It trusts the grown cluster only once its own retry_join has succeeded.
+    wait_until("it uses the other servers", || founder.get(&client, "/v1/status/peers").code == 200);
     assert_eq!(founder.get(&client, "/v1/status/peers").json(), peers);
 
     // A recovery by mistake does not make it a cluster of its own.
