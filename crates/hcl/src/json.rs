@@ -152,7 +152,7 @@ impl<'a> Reader<'a> {
     fn nested<T>(&mut self, read: impl FnOnce(&mut Self) -> Result<T, Error>) -> Result<T, Error> {
         self.depth += 1;
         if self.depth > MAX_DEPTH {
-            return Err(Error::bare(self.position(), "exceeded max depth"));
+            return Err(Error::bare(self.position(), format!("exceeded max depth of {MAX_DEPTH} levels")));
         }
         self.offset += 1;
         self.skip_space();

@@ -87,7 +87,7 @@ impl<'a> Scanner<'a> {
 
     fn nested(&mut self, read: fn(&mut Scanner<'a>) -> Result<Value<'a>, Error>) -> Result<Value<'a>, Error> {
         if self.depth == MAX_DEPTH {
-            return Err(self.refused("exceeded max depth"));
+            return Err(self.refused(&format!("exceeded max depth of {MAX_DEPTH} levels")));
         }
         self.depth += 1;
         self.at += 1;

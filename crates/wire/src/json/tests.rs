@@ -264,7 +264,7 @@ fn depth_is_bounded() {
     let nest = |depth: usize| format!("{}{}", "[".repeat(depth), "]".repeat(depth));
     let read = |depth| text_of(from_slice::<serde_json::Value>(nest(depth).as_bytes(), Options::STRICT));
     assert_eq!(read(MAX_DEPTH), "ok");
-    assert_eq!(read(MAX_DEPTH + 1), "invalid character '[' exceeded max depth");
+    assert_eq!(read(MAX_DEPTH + 1), "invalid character '[' exceeded max depth of 128 levels");
 }
 
 #[test]

@@ -30,7 +30,7 @@ impl fmt::Display for Error {
             // Compat: the old Go codec returns the reader's EOF.
             Error::Truncated => f.write_str("EOF"),
             Error::Trailing { at } => write!(f, "msgpack: bytes after the value at offset {at}"),
-            Error::TooDeep => f.write_str("msgpack: nested too deep"),
+            Error::TooDeep => write!(f, "msgpack: nested deeper than {} levels", super::MAX_DEPTH),
             Error::Unexpected { marker, wanted } => {
                 write!(f, "msgpack: byte {marker:#04x} does not begin {wanted}")
             }
