@@ -80,7 +80,7 @@ struct Shared {
     confirmed: Mutex<checkup::Confirmed>,
     /// The members of the WAN pool that refuse connections, in datacenters with two sides.
     stopped_remote_servers: Mutex<BTreeSet<String>>,
-    answers_file: outage::AnswersFile,
+    answers_file: Arc<outage::AnswersFile>,
     /// Set in a managed cluster.
     membership: OnceLock<Arc<member::Membership>>,
     /// Set once gossip has started.
@@ -136,7 +136,7 @@ impl Agent {
             has_failed_reload: AtomicBool::new(false),
             confirmed: Mutex::default(),
             stopped_remote_servers: Mutex::default(),
-            answers_file: outage::AnswersFile::default(),
+            answers_file: Arc::default(),
             membership: OnceLock::new(),
             pools: OnceLock::new(),
             servers_changed: Notify::new(),

@@ -26,9 +26,9 @@ const LOAD_WAIT: Duration = Duration::from_secs(10);
 pub(crate) struct AnswersFile {
     /// Held on the blocking thread, because a write goes on when its caller has given up.
     /// It has the ID of the whole file, once that exists.
-    whole: Arc<Mutex<Option<u64>>>,
-    /// The [`Saved::confirmed_at`] of both files together.
-    confirmed_at: Arc<Mutex<Option<i64>>>,
+    whole: Mutex<Option<u64>>,
+    /// The [`Saved::confirmed_at`] of both files together. It has its own lock, so `doctor` never waits for the disk.
+    confirmed_at: Mutex<Option<i64>>,
     /// Why the last write has failed.
     fault: Mutex<Option<String>>,
 }
@@ -37,13 +37,13 @@ impl Agent {
     pub(super) async fn load_answers(&self) {
         let Some((path, answers)) = self.outage_file(FILE).zip(self.cluster().offline_answers()) else { return };
         let shown = path.display().to_string();
-        let whole = Arc::clone(&self.shared.answers_file.whole);
+        let files = Arc::clone(&self.shared.answers_file);
         let datacenter = self.settings().datacenter.clone();
 
         let load = DATA_DIRECTORY.run(move || {
             let file = fs::read(&path)?;
             // A damaged file is replaced too.
-            *whole.lock() = Some(0);
+            *files.whole.lock() = Some(0);
             let mut saved = Saved::decode(&file, &datacenter).map_err(io::Error::other)?;
 
             // The whole file is good without them.
@@ -79,11 +79,10 @@ impl Agent {
         let Some((path, answers)) = self.outage_file(FILE).zip(self.cluster().offline_answers().cloned()) else {
             return Some(0);
         };
-        let whole = Arc::clone(&self.shared.answers_file.whole);
-        let confirmed_at = Arc::clone(&self.shared.answers_file.confirmed_at);
+        let files = Arc::clone(&self.shared.answers_file);
 
         let save = move || {
-            let mut whole = whole.lock();
+            let mut whole = files.whole.lock();
             let snapshot = answers.look(|all| all.snapshot(answers.now(), is_last));
             if whole.is_none() && snapshot.is_empty() {
                 return Ok(0);
@@ -93,7 +92,7 @@ impl Agent {
             let newest = snapshot.confirmed_at();
             let bytes = write(&path, snapshot)?;
             *whole = Some(id);
-            *confirmed_at.lock() = newest;
+            *files.confirmed_at.lock() = newest;
             // It no longer counts, and mostly does not exist.
             let _ = fs::remove_file(path.with_file_name(CHANGES));
             Ok(bytes)
@@ -103,18 +102,17 @@ impl Agent {
 
     async fn save_changes(&self) -> Option<usize> {
         let (path, answers) = self.outage_file(CHANGES).zip(self.cluster().offline_answers().cloned())?;
-        let whole = Arc::clone(&self.shared.answers_file.whole);
-        let confirmed_at = Arc::clone(&self.shared.answers_file.confirmed_at);
+        let files = Arc::clone(&self.shared.answers_file);
 
         let save = move || {
-            let whole = whole.lock();
+            let whole = files.whole.lock();
             let Some(id) = *whole else { return Ok(0) };
 
             let changes = answers.look(|all| all.changes(answers.now(), id));
             let newest = changes.confirmed_at();
             let bytes = write(&path, changes)?;
 
-            let mut confirmed_at = confirmed_at.lock();
+            let mut confirmed_at = files.confirmed_at.lock();
             *confirmed_at = newest.max(*confirmed_at);
             Ok(bytes)
         };
