@@ -79,6 +79,7 @@ pub(crate) enum Owner {
     Cache(Digest),
     Follower(SocketAddr, Digest),
     Outage,
+    Review,
 }
 
 /// One question on its way to an answer. That may take several calls.
@@ -302,6 +303,7 @@ impl Answers {
             Owner::Cache(key) => self.take_refresh(key, result),
             Owner::Follower(..) => self.renew_follower(&question, result.ok()),
             Owner::Outage => self.end_inquiry(question.key),
+            Owner::Review => self.take_reread(cause),
         }
         cause.into_iter().for_each(|cause| self.forget_refused(&question, cause));
     }

@@ -10,7 +10,7 @@ use state::{Index, QueryMeta, ReadMode};
 use crate::file::Saved;
 use crate::outage::report::Report;
 use crate::outage::{Heard, Job, Member, Peers, View};
-use crate::{Caching, Call, Digest, Lane, Outcome, Question, ReadId, Response, Serial};
+use crate::{Caching, Call, Digest, Lane, Outcome, Question, ReadId, Response, Serial, TokenState};
 
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Now {
@@ -38,11 +38,11 @@ pub enum Input {
     Wrote,
     /// Another request of this agent has.
     ReachedLeader,
-    /// `expires` is in seconds since 1970, and `None` if no server has told it.
-    Expiry {
+    /// The result of [`Effect::ReadToken`].
+    Token {
         token: Digest,
         serial: Serial,
-        expires: Option<i64>,
+        state: TokenState,
     },
     /// A server has said so in another request.
     UnknownToken(Digest),
@@ -82,8 +82,8 @@ pub enum Effect {
     Gather(Lane),
     Call(Call),
     Cancel(Serial),
-    /// Asks when the token of this question expires.
-    AskExpiry(Serial, Arc<Question>),
+    /// Asks a server for the token of this question.
+    ReadToken(Serial, Arc<Question>),
     /// Asks the servers for their leader.
     Probe,
     /// The server in use is slow, and another one is not.

@@ -123,16 +123,17 @@ impl Answers {
 
     fn note_kept(&mut self, question: &Arc<Question>, has_lost_rights: bool) {
         if self.make_lasting(question) {
-            self.learn_expiry(question);
+            self.learn_token(question);
             self.mark_unsaved(if has_lost_rights { Urgency::Urgent } else { Urgency::Routine });
             self.plan_changes(&question.key);
         }
     }
 
     /// Returns whether the entry is kept for outages. An empty answer is, if it overrules others of its service.
-    pub(crate) fn make_lasting(&mut self, question: &Question) -> bool {
+    pub(crate) fn make_lasting(&mut self, question: &Arc<Question>) -> bool {
         let Some(Entry { class, kept: Some(kept), .. }) = self.store.peek(&question.key) else { return false };
         if *class == Class::Lasting {
+            self.keep_question(question);
             return true;
         }
 
@@ -146,13 +147,22 @@ impl Answers {
             entry.class = Class::Lasting;
             entry.form = form.map(Box::new);
         });
+        self.keep_question(question);
         self.mark_unsaved(Urgency::Soon);
         true
     }
 
+    fn keep_question(&mut self, question: &Arc<Question>) {
+        let is_missing = || self.store.peek(&question.key).is_some_and(|entry| entry.question.is_none());
+        if self.settings.review_interval.is_some() && is_missing() {
+            self.store.change(question.key, |entry| entry.question = Some(Arc::clone(question)));
+            self.plan_review();
+        }
+    }
+
     pub(crate) fn forget_refused(&mut self, question: &Question, cause: Cause) {
         if cause == Cause::UnknownToken {
-            self.forget_token(question.token);
+            self.forget_token(question.token, Urgency::Urgent);
         }
         if cause.is_refusal() && self.remove_entry(question.key) == Some(Class::Lasting) {
             self.mark_unsaved(Urgency::Urgent);
@@ -169,6 +179,7 @@ impl Answers {
 
     pub(crate) fn forget_cluster(&mut self) {
         self.remove_entries(|_| true);
+        self.mark_unsaved(Urgency::Urgent);
         self.observe(Sightings::clear);
         self.woken.extend(self.readers.keys().map(|id| (*id, Event::OtherCluster)));
     }
@@ -178,7 +189,6 @@ impl Answers {
         for key in Vec::from_iter(all.filter(|(_, entry)| is_void(entry)).map(|(key, _)| *key)) {
             self.remove_entry(key);
         }
-        self.mark_unsaved(Urgency::Urgent);
     }
 
     pub(crate) fn remove_entry(&mut self, key: Digest) -> Option<Class> {

@@ -2,7 +2,7 @@
 //!
 //! The `store` has one entry for each query and token, with the newest answer (`kept`). A `reader` uses it by four rules:
 //! `calls` asks a server, and gets only what has changed; `busy` and `cache` have a server keep it current; and `outage`
-//! corrects it while no server answers. `file` saves it.
+//! corrects it while no server answers. `review` follows changes of the tokens. `file` saves it.
 //!
 //! Invariants, which `sim/src/answers` checks:
 //! - A token gets only what a server gave to it, and nothing after its expiry or refusal.
@@ -24,6 +24,7 @@ pub mod patch;
 mod question;
 mod reader;
 mod response;
+mod review;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -35,11 +36,13 @@ use std::time::Duration;
 
 pub use crate::cache::{CacheControl, Caching, Refresh};
 pub use crate::calls::{Call, Lane, Method, Outcome, Part, READS_MAX};
+use crate::file::Urgency;
 pub use crate::io::{Answer, Cause, Effect, Failure, Found, Input, Note, Now, Origin, Read, Refusal};
 pub use crate::question::{Digest, Question, Shape, Sharing, digest};
 use crate::reader::{Event, Reader};
 pub use crate::response::{Renderings, Response};
 use crate::timers::{Timer, Timers};
+pub use crate::tokens::TokenState;
 
 /// The machine's own clock starts here, so that a saved answer can be older than the process.
 const ORIGIN: Duration = Duration::from_secs(1 << 32);
@@ -54,6 +57,8 @@ pub struct Settings {
     pub datacenter: String,
     /// With `acl.down_policy = "deny"`, no token gets an answer without servers.
     pub denies_while_down: bool,
+    /// How often the tokens of the lasting answers are read again. `None` without ACLs.
+    pub review_interval: Option<Duration>,
     /// The memory for discovery and `?cached`, and for the answers that only save work.
     pub bytes_max: [usize; 2],
 }
@@ -73,6 +78,7 @@ pub struct Answers {
     cluster: Option<String>,
     store: store::Store,
     tokens: tokens::Tokens,
+    review: review::Review,
     readers: BTreeMap<ReadId, Box<Reader>>,
     woken: VecDeque<(ReadId, Event)>,
     calls: calls::Calls,
@@ -93,6 +99,7 @@ impl Answers {
             cluster: None,
             store: store::Store::new(settings.bytes_max),
             tokens: tokens::Tokens::default(),
+            review: review::Review::default(),
             readers: BTreeMap::new(),
             woken: VecDeque::new(),
             calls: calls::Calls::default(),
@@ -115,8 +122,8 @@ impl Answers {
             Input::Rendered(response, bytes) => self.store.set_rendered(&response, bytes),
             Input::Wrote => self.busy.last_write = self.next_serial(),
             Input::ReachedLeader => self.reached_leader(),
-            Input::Expiry { token, serial, expires } => self.take_expiry(token, serial, expires),
-            Input::UnknownToken(token) => self.forget_token(token),
+            Input::Token { token, serial, state } => self.take_token(token, serial, state),
+            Input::UnknownToken(token) => self.forget_token(token, Urgency::Urgent),
             Input::RefreshRate(rate) => self.cache.rate = rate,
             Input::Cluster(id) => self.follow_cluster(id),
             Input::Expelled => self.forget_cluster(),
@@ -160,6 +167,7 @@ impl Answers {
                 Timer::Lane(lane) => self.drive_lane(lane),
                 Timer::Refresh(key) => self.refresh_cached(key),
                 Timer::Unread(key) => self.expire_cached(key),
+                Timer::Review => self.review_next_token(),
                 Timer::Start => self.end_start(),
                 Timer::Probe => self.probe(),
                 Timer::Save => self.save(),

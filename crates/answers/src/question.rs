@@ -18,6 +18,8 @@ pub struct Question {
     pub sharing: Sharing,
     /// Makes the same question without its filter for health, if the caller can send that.
     pub unfiltered: fn(&Question) -> Option<Question>,
+    /// The memory that it takes, with its context.
+    pub bytes: usize,
     /// What the caller needs in order to send it.
     pub context: Box<dyn Any + Send + Sync>,
 }

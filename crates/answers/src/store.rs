@@ -14,7 +14,7 @@ use lru::LruCache;
 use crate::busy::Demand;
 use crate::kept::Kept;
 use crate::outage::{Form, Shown, View};
-use crate::{Digest, Response, Serial, response};
+use crate::{Digest, Question, Response, Serial, response};
 
 /// The memory of an entry of each class, besides its responses.
 const ENTRY_BYTES: [usize; 2] = [1536, 768];
@@ -31,13 +31,15 @@ pub(crate) enum Class {
     Bulk,
 }
 
-/// Only [`Store::change`] may set `class`, `kept`, `view` and `form`.
+/// Only [`Store::change`] may set `class`, `kept`, `view`, `form` and `question`.
 #[derive(Default)]
 pub(crate) struct Entry {
     pub class: Class,
     pub kept: Option<Kept>,
     pub view: Option<Box<View>>,
     pub form: Option<Box<Form>>,
+    /// A lasting entry has it for the review of its token, once it was asked in this process.
+    pub question: Option<Arc<Question>>,
     pub token: Digest,
     /// The replies to earlier calls are not for this entry. The one before it may have been refused.
     pub born: Serial,
@@ -61,11 +63,20 @@ impl Entry {
         let kept = self.kept.as_ref().map(|kept| &kept.found.response);
         let corrected = self.view.as_ref().map(|view| &view.response);
         let last_resort = self.view.as_ref().and_then(|view| view.last_resort.as_ref());
-        (self.class, [kept, corrected, last_resort].map(Option::<&Arc<Response>>::cloned))
+
+        Charge {
+            class: self.class,
+            responses: [kept, corrected, last_resort].map(Option::<&Arc<Response>>::cloned),
+            question_bytes: self.question.as_ref().map_or(0, |question| question.bytes),
+        }
     }
 }
 
-type Charge = (Class, [Option<Arc<Response>>; 3]);
+struct Charge {
+    class: Class,
+    responses: [Option<Arc<Response>>; 3],
+    question_bytes: usize,
+}
 
 struct Holding {
     response: Arc<Response>,
@@ -102,6 +113,7 @@ pub(crate) struct Store {
     /// The family and the key of each entry with a form.
     families: BTreeSet<(Digest, Digest)>,
     too_large: Vec<Digest>,
+    question_bytes: [usize; 2],
     response_bytes: [usize; 2],
     /// The part of it that is not in old versions.
     current_bytes: [usize; 2],
@@ -115,6 +127,7 @@ impl Store {
             held: BTreeMap::new(),
             families: BTreeSet::new(),
             too_large: Vec::new(),
+            question_bytes: [0; 2],
             response_bytes: [0; 2],
             current_bytes: [0; 2],
             bytes_max,
@@ -144,7 +157,7 @@ impl Store {
         change(&mut entry);
 
         let after = entry.charge();
-        if after.1.iter().flatten().any(|response| response.body.bytes.len() > response::BYTES_MAX) {
+        if after.responses.iter().flatten().any(|response| response.body.bytes.len() > response::BYTES_MAX) {
             self.too_large.push(key);
         }
         self.count(after, 1);
@@ -192,7 +205,8 @@ impl Store {
     }
 
     pub(crate) fn bytes(&self) -> [usize; 2] {
-        [0, 1].map(|class| self.response_bytes[class] + self.lists[class].len() * ENTRY_BYTES[class])
+        let entry_bytes = |class: usize| self.lists[class].len() * ENTRY_BYTES[class] + self.question_bytes[class];
+        [0, 1].map(|class| self.response_bytes[class] + entry_bytes(class))
     }
 
     /// The next entry that has to go.
@@ -215,7 +229,10 @@ impl Store {
         })
     }
 
-    fn count(&mut self, (class, responses): Charge, step: isize) {
+    fn count(&mut self, Charge { class, responses, question_bytes }: Charge, step: isize) {
+        let sum = &mut self.question_bytes[class as usize];
+        *sum = sum.strict_add_signed(step * question_bytes.cast_signed());
+
         for response in responses.iter().flatten() {
             self.recharge(response, |holding| {
                 holding.users[class as usize] = holding.users[class as usize].strict_add_signed(step);

@@ -1,6 +1,7 @@
 //! The costs and limits of single rules. `sim` has faults at random, and checks which answers are right.
 
 mod recovery;
+mod review;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use crate::file::Saved;
 use crate::outage::Heard;
 use crate::{
     Answer, Answers, Caching, Call, Cause, Effect, Failure, Found, Input, Method, Now, Origin, Outcome, Question, Read,
-    Refresh, Response, Settings, Shape, Sharing, digest,
+    Refresh, Response, Settings, Shape, Sharing, TokenState, digest,
 };
 
 const DAY_MS: u64 = 24 * 3_600_000;
@@ -32,6 +33,9 @@ struct Rig {
     /// The whole file and the changes, if a test needs them.
     files: Option<[Saved; 2]>,
     probes: usize,
+    /// What the server says about each token, and how often it was asked.
+    token: TokenState,
+    token_reads: usize,
 }
 
 fn read(name: impl ToString, token: u8) -> Read {
@@ -44,6 +48,7 @@ fn read(name: impl ToString, token: u8) -> Read {
         shape: Shape::Listing,
         sharing: Sharing::Any,
         unfiltered: |_| None,
+        bytes: 1000,
         context: Box::new(()),
     };
 
@@ -70,8 +75,12 @@ fn failure(cause: Cause) -> Option<Outcome> {
 
 impl Rig {
     fn new(bytes_max: usize, size: usize) -> Rig {
-        let answers =
-            Answers::new(Settings { datacenter: String::new(), denies_while_down: false, bytes_max: [bytes_max; 2] });
+        let answers = Answers::new(Settings {
+            datacenter: String::new(),
+            denies_while_down: false,
+            review_interval: None,
+            bytes_max: [bytes_max; 2],
+        });
         Rig {
             answers,
             now: Now::default(),
@@ -84,6 +93,8 @@ impl Rig {
             saved_bytes: 0,
             files: None,
             probes: 0,
+            token: TokenState::Valid { expires: 1, rules: Some(0) },
+            token_reads: 0,
         }
     }
 
@@ -99,8 +110,9 @@ impl Rig {
                 Effect::Correct(job) => self.handle(Input::Corrected(job.run())),
                 Effect::Call(call) => self.calls.push(call),
                 Effect::Cancel(serial) => self.calls.retain(|call| call.serial != serial),
-                Effect::AskExpiry(serial, own) => {
-                    self.handle(Input::Expiry { token: own.token, serial, expires: Some(1) })
+                Effect::ReadToken(serial, own) => {
+                    self.token_reads += 1;
+                    self.handle(Input::Token { token: own.token, serial, state: self.token })
                 }
                 Effect::Probe => self.probes += 1,
                 Effect::Save => {

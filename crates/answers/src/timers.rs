@@ -12,6 +12,7 @@ pub(crate) enum Timer {
     Lane(Lane),
     Refresh(Digest),
     Unread(Digest),
+    Review,
     Start,
     Probe,
     Save,

@@ -74,6 +74,8 @@ struct Row {
     key: Octets,
     /// Older releases have not saved it.
     query: Octets,
+    /// The hash of the token's rules. Older releases have not saved it.
+    rules: Option<u64>,
     shown: Option<Shown>,
     token: Octets,
 }
@@ -85,7 +87,8 @@ impl Answers {
         self.snapshot_of(self.saved_entries(), BODY_BYTES_MAX, now, is_last)
     }
 
-    fn saved_entries(&self) -> impl Iterator<Item = (&Digest, &Entry)> {
+    /// The most recently used comes first.
+    pub(crate) fn saved_entries(&self) -> impl Iterator<Item = (&Digest, &Entry)> {
         self.store.of_class(Class::Lasting).filter(|(key, _)| !self.cache.has(key))
     }
 
@@ -129,6 +132,7 @@ impl Answers {
                 is_leaderless: !meta.known_leader,
                 key: Octets::copied(key),
                 query: Octets::copied(&response.query),
+                rules: self.tokens.rules(&entry.token),
                 shown: if may_rise { Some(Shown::after_crash(entry.shown, meta.index)) } else { entry.shown },
                 token: Octets::copied(&entry.token),
             });
@@ -183,7 +187,7 @@ impl Answers {
         let kept = Some(Kept { found: Found { response, meta }, call: 0, sent: received, received, current_at });
 
         let form = query.map(|query| Box::new(Form::new(Arc::clone(query), &token)));
-        self.tokens.set(token, Some(row.expires));
+        self.tokens.set(token, row.expires, row.rules);
         self.store.open(key, token, 0);
         self.store.change(key, |entry| {
             *entry = Entry { class: Class::Lasting, kept, form, token, shown: row.shown, ..Entry::default() }

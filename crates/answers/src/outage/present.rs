@@ -193,7 +193,7 @@ impl Answers {
         self.outage.sightings.awaited_until(nodes).map(|until| until.min(latest)).filter(|until| self.now.time < *until)
     }
 
-    fn show(&mut self, question: &Question, shown: Option<Shown>, basis: Basis) {
+    fn show(&mut self, question: &Arc<Question>, shown: Option<Shown>, basis: Basis) {
         let Some(entry) = self.store.get(&question.key) else { return };
         let has_changed = std::mem::replace(&mut entry.shown, shown) != shown;
 

@@ -69,6 +69,11 @@ pub(super) struct Probes {
 }
 
 impl Outage {
+    /// The size of the gossip pool when the servers last changed.
+    pub(crate) fn members(&self) -> usize {
+        self.probes.members
+    }
+
     /// While the servers cannot reach a node, they declare it failed about once a minute. That lasts as long as the partition.
     pub(super) fn note_correction(&mut self, revives: bool, now: Duration) {
         let until =

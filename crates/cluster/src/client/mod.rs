@@ -76,6 +76,7 @@ impl ClientAnswers {
             answers: Answers::new(answers::Settings {
                 datacenter,
                 denies_while_down: tokens.denies_while_down(),
+                review_interval: tokens.ttl().filter(|_| offline != Offline::Never),
                 bytes_max: answers::Settings::BYTES_MAX,
             }),
             effects: VecDeque::new(),
@@ -166,9 +167,9 @@ impl ClientAnswers {
                 locked.calls.insert(call.serial, self.spawn(|route| calls::make(route, call)));
             }
             Effect::Cancel(call) => locked.calls.remove(&call).into_iter().for_each(|task| task.abort()),
-            Effect::AskExpiry(serial, question) => {
+            Effect::ReadToken(serial, question) => {
                 let has_acls = self.tokens.enabled();
-                drop(self.spawn(move |route| probes::expiry(route, has_acls, serial, question)))
+                drop(self.spawn(move |route| probes::token(route, has_acls, serial, question)))
             }
             Effect::Probe => drop(self.spawn(probes::leader)),
             Effect::DoubtServer => self.route.servers().into_iter().for_each(crate::Servers::doubt_first),

@@ -1,13 +1,16 @@
-//! Finds out whether the servers have a leader, and when a token expires.
+//! Finds out whether the servers have a leader, and what has become of a token.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use acl::Secret;
 use answers::outage::Heard;
-use answers::{Input, Question, Serial};
+use answers::{Input, Question, Serial, TokenState, digest};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use state::acl::{Expanded, Policy, Token, TokenAnswer};
 use tokio::time::sleep;
 
 use super::ClientAnswers;
@@ -54,14 +57,33 @@ pub(super) async fn leader(route: Route) -> Input {
     Input::Probed { heard, outrun: None }
 }
 
-pub(super) async fn expiry(route: Route, has_acls: bool, serial: Serial, question: Arc<Question>) -> Input {
-    let end = match Context::of(&question).may.secret().filter(|secret| !secret.is_empty() && has_acls) {
-        Some(secret) => {
-            fetch_token(&route.admitted(), secret).await.ok().and_then(|answer| Some(answer.token?.expires()))
-        }
-        None => Some(None),
+pub(super) async fn token(route: Route, has_acls: bool, serial: Serial, question: Arc<Question>) -> Input {
+    let state = match Context::of(&question).may.secret().filter(|_| has_acls) {
+        Some(secret) => read_token(&route.admitted(), secret).await,
+        None => TokenState::Valid { expires: i64::MAX, rules: None },
     };
+    Input::Token { token: question.token, serial, state }
+}
 
-    let expires = end.map(|end| end.map_or(i64::MAX, |end| end.unix_seconds()));
-    Input::Expiry { token: question.token, serial, expires }
+async fn read_token(route: &Route, secret: &Secret) -> TokenState {
+    match fetch_token(route, secret).await {
+        Ok(TokenAnswer { token: Some(token), expanded }) => TokenState::Valid {
+            expires: token.expires().map_or(i64::MAX, |end| end.unix_seconds()),
+            rules: Some(hash_of_rules(&token, &expanded.unwrap_or_default())),
+        },
+        // The anonymous token never ends. Its first answer must not depend on this call.
+        _ if secret.is_empty() => TokenState::Valid { expires: i64::MAX, rules: None },
+        Ok(_) => TokenState::Gone,
+        Err(error) if error.is_unknown_token() => TokenState::Gone,
+        Err(_) => TokenState::Unread,
+    }
+}
+
+/// It is saved with the answers. So it depends only on the rules, and not on how a server encodes a token.
+fn hash_of_rules(token: &Token, expanded: &Expanded) -> u64 {
+    let hash = |policy: &Arc<Policy>| digest(&[policy.rules.as_bytes(), policy.datacenters.join(",").as_bytes()]);
+    let policies: BTreeSet<_> = expanded.policies.iter().map(hash).collect();
+    let all = digest(&[Vec::from_iter(policies).as_flattened(), token.rules.as_bytes()]);
+
+    u64::from_be_bytes(*all.first_chunk().expect("the hash has 32 bytes"))
 }

@@ -26,6 +26,8 @@ use crate::{Answered, Cost, Error, Read, Route};
 
 /// Queries with longer arguments get a plain call, so that the size of a shared call is bounded.
 const ARGS_BYTES_MAX: usize = 2 << 10;
+/// The memory of a question, besides its arguments.
+const QUESTION_BYTES: usize = 400;
 /// If the permissions of a token are not known by then, a cached discovery read goes on as a stale one.
 const RIGHTS_WAIT: Duration = Duration::from_millis(1200);
 
@@ -87,7 +89,9 @@ impl Context {
         };
 
         let shape = discovery.map_or(Shape::Other, Discovery::shape);
-        Ok(Question { query, token, key, shape, sharing, unfiltered, context: Box::new(self) })
+        // The arguments are also in the query and in the shape.
+        let bytes = QUESTION_BYTES + 3 * self.args.len();
+        Ok(Question { query, token, key, shape, sharing, unfiltered, bytes, context: Box::new(self) })
     }
 }
 

@@ -164,6 +164,11 @@ impl TokenCache {
         self.settings.enabled
     }
 
+    /// How long a token is cached. `None` without ACLs.
+    pub(crate) fn ttl(&self) -> Option<Duration> {
+        self.settings.enabled.then_some(self.settings.ttl)
+    }
+
     /// Whether this token can be resolved without asking a server.
     pub(crate) fn is_fresh(&self, token: &Secret) -> bool {
         self.lookups.lock().kept.peek(token.expose()).is_some_and(|known| Instant::now() < known.until)

@@ -83,7 +83,8 @@ impl Lookup {
             (lookup.form == Form::Passing).then(|| Lookup { form: Form::All, ..lookup }.question(question.token))
         };
 
-        Question { query, token, key: digest(&[&query, &token]), shape, sharing, unfiltered, context: Box::new(self) }
+        let key = digest(&[&query, &token]);
+        Question { query, token, key, shape, sharing, unfiltered, bytes: 100, context: Box::new(self) }
     }
 
     pub(super) fn of(question: &Question) -> Lookup {

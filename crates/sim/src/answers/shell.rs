@@ -11,6 +11,7 @@ use answers::outage::report::{Health, Report};
 use answers::outage::{Heard, Member, Peers, Presence};
 use answers::{
     Answers, Call, Cause, Effect, Failure, Found, Input, Method, Now, Outcome, Part, Response, Serial, Settings,
+    TokenState,
 };
 use rand::Rng as _;
 use state::{QueryMeta, ReadMode};
@@ -26,6 +27,9 @@ pub(super) const TIGHT_BYTES: usize = 24_000;
 pub(super) const TRANSIT_MAX: Duration = Duration::from_millis(1500);
 /// After this time, a call without a server or a leader fails.
 const TIMEOUT: Duration = Duration::from_secs(4);
+const REVIEW_INTERVAL: Duration = Duration::from_secs(5);
+/// The rules of a token are edited this often, without an effect on its answers.
+const EDIT_INTERVAL_S: u64 = 12;
 
 /// What a restart of the agent loses.
 pub(super) struct Process {
@@ -46,7 +50,9 @@ pub(super) struct Sent {
 impl Process {
     pub(super) fn new(started: Duration, is_tight: bool) -> Process {
         let bytes_max = if is_tight { [TIGHT_BYTES; 2] } else { Settings::BYTES_MAX };
-        let answers = Answers::new(Settings { datacenter: "dc1".into(), denies_while_down: false, bytes_max });
+        let review_interval = Some(REVIEW_INTERVAL);
+        let answers =
+            Answers::new(Settings { datacenter: "dc1".into(), denies_while_down: false, review_interval, bytes_max });
         Process { answers, started, calls: BTreeMap::new(), inputs: Vec::new() }
     }
 }
@@ -110,15 +116,9 @@ impl World {
                 self.process.calls.insert(call.serial, Sent { call, at: self.now, due: Some(self.now) });
             }
             Effect::Cancel(serial) => drop(self.process.calls.remove(&serial)),
-            Effect::AskExpiry(serial, question) => {
-                let token = Lookup::of(&question).token;
-                let end = if token == Token::Mortal && self.planted != Planted::ExpiryIgnored {
-                    self.expires
-                } else {
-                    i64::MAX
-                };
-                let expires = self.is_valid(token).then_some(end);
-                self.later(soon, Input::Expiry { token: question.token, serial, expires });
+            Effect::ReadToken(serial, question) => {
+                let state = self.state_of(Lookup::of(&question).token);
+                self.later(soon, Input::Token { token: question.token, serial, state });
             }
             Effect::Probe => {
                 let (most, heard) = match self.servers.condition {
@@ -151,6 +151,17 @@ impl World {
 
     pub(super) fn is_valid(&self, token: Token) -> bool {
         token != Token::Mortal || !self.is_deleted && self.now.as_secs().cast_signed() < self.expires
+    }
+
+    fn state_of(&self, token: Token) -> TokenState {
+        if !self.is_valid(token) {
+            return if self.planted == Planted::RefusalsIgnored { TokenState::Unread } else { TokenState::Gone };
+        }
+
+        let is_mortal = token == Token::Mortal && self.planted != Planted::ExpiryIgnored;
+        // An edit may cost a token its answers, and the oracle expects those of the plain token.
+        let edits = if token == Token::Plain { 0 } else { self.now.as_secs() / EDIT_INTERVAL_S };
+        TokenState::Valid { expires: if is_mortal { self.expires } else { i64::MAX }, rules: Some(edits) }
     }
 
     pub(super) fn wake_calls(&mut self) {

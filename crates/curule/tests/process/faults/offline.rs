@@ -106,8 +106,13 @@ fn await_known_to(hosts: &[Node]) {
 
 /// An answer is saved when the expiry of its token is known.
 pub(crate) fn await_saved(home: &Home, answers: usize) {
-    let file = || std::fs::read(home.data_dir().join("offline/answers")).unwrap_or_default();
-    wait_until("the answers are saved", || String::from_utf8_lossy(&file()).matches("expires").count() >= answers);
+    wait_until("the answers are saved", || count_saved(home, b"expires") >= answers);
+}
+
+/// How often the file with the answers has this text.
+fn count_saved(home: &Home, text: &[u8]) -> usize {
+    let file = std::fs::read(home.data_dir().join("offline/answers")).unwrap_or_default();
+    file.windows(text.len()).filter(|window| *window == text).count()
 }
 
 #[test]
@@ -575,6 +580,59 @@ fn what_a_server_has_taken_away_does_not_come_back_in_another_form() {
     for form in old_forms.into_iter().chain(["stale&passing"]) {
         assert_eq!([ROOT, secret].map(|token| ask(&agent, token, form)), [Some("1".into()), None], "{form}");
     }
+}
+
+#[test]
+fn saved_answers_follow_their_tokens_without_a_lookup() {
+    let acl = format!(
+        r#"acl {{ enabled = true default_policy = "deny" token_ttl = "1s" tokens {{ agent = "{ROOT}" initial_management = "{ROOT}" agent_recovery = "{RECOVERY}" }} }}"#
+    );
+    let servers = lone_server(&acl);
+    let server = &servers[0].1;
+    let put = |path: &str, body: Value| server.put_json(path, &body).header("X-Consul-Token", ROOT).status(200).json();
+    for (node, address) in [("x", "10.0.0.1"), ("y", "10.0.0.2")] {
+        let service = json!({"Service": "web", "Address": address});
+        put("/v1/catalog/register", json!({"Node": node, "Address": address, "Service": service}));
+    }
+
+    let policy = |name: &str, nodes: &str| {
+        let rules = format!(r#"service "web" {{ policy = "read" }} node_prefix "{nodes}" {{ policy = "read" }}"#);
+        json!({"Name": name, "Rules": rules})
+    };
+    let [_, edited] = ["fixed", "edited"].map(|name| put("/v1/acl/policy", policy(name, "")));
+    let linked = |name: &str| json!({"Policies": [{"Name": name}]});
+    let tokens = ["fixed", "fixed", "fixed", "edited"].map(|name| put("/v1/acl/token", linked(name)));
+    let anonymous = format!("/v1/acl/token/{}", state::acl::ANONYMOUS_ID);
+    put(&anonymous, linked("fixed"));
+
+    let [same, stripped, deleted, narrowed] = tokens.each_ref().map(|token| token["SecretID"].as_str().unwrap());
+    let secrets = [same, stripped, deleted, narrowed, ""];
+    let ask = |agent: &Agent, secret: &str| {
+        let answer = agent.get("/v1/health/service/web?stale").header("X-Consul-Token", secret).send();
+        if answer.code == 200 { of_rows(&answer.json()) } else { answer.code.to_string() }
+    };
+    let (home, agent) = client("c1", &acl, &servers);
+    for secret in secrets {
+        wait_until("both are found", || ask(&agent, secret) == "12");
+    }
+    await_saved(&home, secrets.len());
+
+    let path = |token: &Value| format!("/v1/acl/token/{}", token["AccessorID"].as_str().unwrap());
+    put(&path(&tokens[1]), json!({"Policies": []}));
+    server.call("DELETE", &path(&tokens[2])).header("X-Consul-Token", ROOT).status(200);
+    put(&format!("/v1/acl/policy/{}", edited["ID"].as_str().unwrap()), policy("edited", "x"));
+    put("/v1/acl/policy", policy("second", "y"));
+    put(&anonymous, linked("second"));
+    wait_until("four tokens have saved answers, each with another response", || {
+        [&b"expires"[..], b"Nodes"].map(|text| count_saved(&home, text)) == [4, 4]
+    });
+
+    let _homes = kill(servers);
+    let expected = ["12", "500", "500", "1", "2"];
+    assert_eq!(secrets.map(|secret| ask(&agent, secret)), expected);
+    agent.crash();
+    let agent = home.start_alone();
+    assert_eq!(secrets.map(|secret| ask(&agent, secret)), expected);
 }
 
 #[test]
