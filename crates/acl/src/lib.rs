@@ -9,6 +9,7 @@
 //!
 //! Not here: storage of tokens, policies and roles (`state`), and looking up the token of a request (`server`).
 
+mod discovery;
 mod fingerprint;
 mod grants;
 mod need;
@@ -17,6 +18,7 @@ pub mod rules;
 pub mod secret;
 mod unresolved;
 
+pub use discovery::DiscoveryRules;
 pub use fingerprint::Fingerprint;
 pub use grants::{Because, DefaultPolicy, Explanation, Grants, Named, TokenAuthorizer, prefixes};
 pub use need::{Access, Denied, Need, Resource};
