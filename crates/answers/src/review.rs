@@ -1,18 +1,19 @@
 //! Reads the tokens of the lasting answers again, in rounds, so that an outage does not bring back lost permissions.
 //!
-//! If a token is gone, its answers go. If its rules have changed, a server is asked for each of its answers again.
+//! If a token is gone, its answers go. If it may have lost a permission, a server is asked for each answer again.
 //!
-//! Invariants: one call runs at a time. An answer from before a known change stays only until its turn.
+//! Invariants: one call runs at a time. An edit that takes nothing away costs no answer. An answer from before a known
+//! loss stays only until its turn.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use acl::DiscoveryRules;
 use state::ReadMode;
 
 use crate::calls::Owner;
 use crate::file::Urgency;
-use crate::store::Entry;
 use crate::timers::Timer;
 use crate::tokens::TokenState;
 use crate::{Answers, Cause, Digest, Effect, Question, Serial};
@@ -30,10 +31,10 @@ pub(crate) struct Review {
     /// A question of each token that this round has not read yet. The next one is last.
     tokens: Vec<Arc<Question>>,
     reading: Option<Serial>,
-    /// The entries that were filled before their token changed. The next one is last.
+    /// The entries that were filled before their token lost something. The next one is last.
     outdated: Vec<Digest>,
-    /// They count only when no entry is outdated any more. So a restart before that finds the change again.
-    new_rules: Option<(Digest, u64)>,
+    /// They count only when no entry is outdated any more. So a restart before that finds the loss again.
+    new_rules: Option<(Digest, DiscoveryRules)>,
 }
 
 impl Answers {
@@ -90,24 +91,22 @@ impl Answers {
             TokenState::Unread | TokenState::Valid { rules: None, .. } => {}
             // Most of these belong to jobs that have ended. They must not use up the budget for urgent writes.
             TokenState::Gone => self.forget_token(token, Urgency::Soon),
-            TokenState::Valid { rules: Some(rules), .. } => self.list_outdated(token, rules),
+            TokenState::Valid { rules: Some(rules), .. } => self.compare_rules(token, rules),
         }
         self.reread_next_answer();
     }
 
-    /// An answer that was loaded, and not asked for since, has no question. It goes if the rules are known to differ.
-    fn list_outdated(&mut self, token: Digest, rules: u64) {
-        let before = self.tokens.rules(&token);
-        if before == Some(rules) {
-            return;
-        }
+    fn compare_rules(&mut self, token: Digest, rules: DiscoveryRules) {
+        let is_covered = |old| old == rules.hash || self.tokens.summary(old).is_some_and(|old| rules.covers(old));
 
-        let is_listed = |entry: &Entry| entry.token == token && (before.is_some() || entry.question.is_some());
-        self.review.outdated =
-            self.saved_entries().filter(|(_, entry)| is_listed(entry)).map(|(key, _)| *key).collect();
+        if !self.tokens.rules(&token).is_none_or(is_covered) {
+            let own = self.saved_entries().filter(|(_, entry)| entry.token == token);
+            self.review.outdated = own.map(|(key, _)| *key).collect();
+        }
         self.review.new_rules = Some((token, rules));
     }
 
+    /// An answer that was loaded, and not asked for since, has no question. So it is dropped.
     fn reread_next_answer(&mut self) {
         while let Some(&key) = self.review.outdated.last() {
             if let Some(question) = self.store.peek(&key).and_then(|entry| entry.question.clone()) {
@@ -118,8 +117,10 @@ impl Answers {
         }
 
         if let Some((token, rules)) = self.review.new_rules.take() {
+            if self.tokens.rules(&token) != Some(rules.hash) {
+                self.mark_unsaved(Urgency::Soon);
+            }
             self.tokens.set_rules(&token, rules);
-            self.mark_unsaved(Urgency::Soon);
         }
         self.plan_next_token();
     }

@@ -69,6 +69,13 @@ fn cached(name: impl ToString, rights: u64) -> Read {
     Read { caching: Some(Box::new(caching)), ..read }
 }
 
+/// A token that may read these services.
+fn token_reading(services: &[&str]) -> TokenState {
+    let rules = Vec::from_iter(services.iter().map(|name| format!("service {name:?} {{ policy = \"read\" }}")));
+    let rules = acl::Rules::parse(&rules.join("\n")).unwrap();
+    TokenState::Valid { expires: 1, rules: Some(acl::DiscoveryRules::of([(&rules, &[][..])])) }
+}
+
 fn failure(cause: Cause) -> Option<Outcome> {
     Some(Outcome::Failed(Failure { cause, error: Arc::new(()) }))
 }
@@ -93,7 +100,7 @@ impl Rig {
             saved_bytes: 0,
             files: None,
             probes: 0,
-            token: TokenState::Valid { expires: 1, rules: Some(0) },
+            token: token_reading(&["web"]),
             token_reads: 0,
         }
     }
@@ -112,7 +119,7 @@ impl Rig {
                 Effect::Cancel(serial) => self.calls.retain(|call| call.serial != serial),
                 Effect::ReadToken(serial, own) => {
                     self.token_reads += 1;
-                    self.handle(Input::Token { token: own.token, serial, state: self.token })
+                    self.handle(Input::Token { token: own.token, serial, state: self.token.clone() })
                 }
                 Effect::Probe => self.probes += 1,
                 Effect::Save => {

@@ -51,6 +51,7 @@ impl Saved {
         self.answers.splice(..0, changes.answers);
         self.responses.extend(changes.responses);
         self.forms.extend(changes.forms);
+        self.rules.extend(changes.rules);
         self.sightings = changes.sightings;
     }
 }

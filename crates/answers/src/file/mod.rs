@@ -6,10 +6,11 @@
 mod changes;
 mod schedule;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use acl::DiscoveryRules;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -53,6 +54,8 @@ pub struct Saved {
     id: u64,
     /// Those of the responses that follow this value.
     lengths: Vec<usize>,
+    /// The summaries that the rows name.
+    rules: Vec<DiscoveryRules>,
     sightings: Arc<Sightings>,
     #[serde(skip)]
     responses: Vec<Arc<Chunked>>,
@@ -140,6 +143,9 @@ impl Answers {
             let form = |form: &Form| (Octets::default(), vec![(Octets::copied(key), Arc::clone(&form.query))]);
             saved.forms.extend(entry.form.as_deref().map(form));
         }
+
+        let hashes: BTreeSet<u64> = saved.answers.iter().filter_map(|row| row.rules).collect();
+        saved.rules = hashes.into_iter().filter_map(|hash| self.tokens.summary(hash)).cloned().collect();
         saved
     }
 
@@ -157,6 +163,7 @@ impl Answers {
             self.load_row(&saved, row, rank as u64, forms.get(&row.key.0));
         }
 
+        saved.rules.into_iter().for_each(|rules| self.tokens.add_summary(rules));
         self.cluster = self.cluster.take().or(saved.cluster);
         self.outage.sightings = saved.sightings;
         self.begin_start();

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use super::{Rig, failure, read};
+use super::{Rig, failure, read, token_reading};
 use crate::outage::Heard;
 use crate::{Cause, Input, TokenState};
 
 const INTERVAL_MS: u64 = 30_000;
-const CHANGED: TokenState = TokenState::Valid { expires: 1, rules: Some(1) };
 
 impl Rig {
     /// Each of these tokens has looked up the names 0, 1 and 2.
@@ -22,10 +21,16 @@ impl Rig {
         rig
     }
 
-    fn restarted(&self) -> Rig {
+    /// Only the name 0 is looked up again. The token may now read these services.
+    fn restarted_and_reviewed(&self, services: &[&str]) -> Rig {
         let mut rig = Rig::reviewing(0);
         rig.handle(Input::Loaded(Box::new(self.answers.snapshot(self.now, true))));
         rig.handle(Input::Servers { servers: 1, members: 2 });
+
+        rig.token = token_reading(services);
+        rig.ask(read(0, 0));
+        rig.pass(INTERVAL_MS);
+        rig.reply(|_| true, None);
         rig
     }
 
@@ -55,11 +60,11 @@ fn each_token_is_read_once_in_a_round_and_less_often_in_a_large_pool_or_an_outag
 }
 
 #[test]
-fn after_a_change_of_rules_each_answer_is_read_again_or_dropped() {
+fn after_a_loss_of_permissions_each_answer_is_read_again_or_dropped() {
     let down = Cause::Down(Heard::Nothing);
     for (second, expected) in [(None, [6, 6, 6]), (Some(Cause::Other), [6, 0, 6]), (Some(down), [6, 0, 0])] {
         let mut rig = Rig::reviewing(1);
-        rig.token = CHANGED;
+        rig.token = token_reading(&["other"]);
         rig.index = 6;
         rig.pass(INTERVAL_MS);
 
@@ -87,19 +92,18 @@ fn only_a_token_that_is_known_to_be_gone_loses_its_answers() {
 }
 
 #[test]
-fn loaded_answers_go_only_if_their_token_has_changed() {
-    let before = Rig::reviewing(1);
+fn loaded_answers_go_only_if_their_token_has_lost_something() {
+    let known = Rig::reviewing(1);
     let mut unknown = Rig::reviewing(1);
     unknown.answers.tokens.set([0; _], 1, None);
 
-    for (saved, state, other) in [(&before, before.token, 5), (&before, CHANGED, 0), (&unknown, CHANGED, 5)] {
-        let mut rig = saved.restarted();
-        rig.token = state;
-        rig.ask(read(0, 0));
-        rig.pass(INTERVAL_MS);
-        rig.reply(|_| true, None);
-
-        assert_eq!(rig.recalled(), [5, other, other]);
+    for (saved, edits, expected) in [
+        (&known, [&["web"][..], &["web", "more"]], [5, 5, 5]),
+        (&known, [&["web", "more"], &["web"]], [5, 0, 0]),
+        (&unknown, [&["other"], &["other"]], [5, 5, 5]),
+    ] {
+        let once = saved.restarted_and_reviewed(edits[0]);
+        assert_eq!(once.restarted_and_reviewed(edits[1]).recalled(), expected, "{edits:?}");
     }
 }
 

@@ -168,8 +168,8 @@ impl ClientAnswers {
             }
             Effect::Cancel(call) => locked.calls.remove(&call).into_iter().for_each(|task| task.abort()),
             Effect::ReadToken(serial, question) => {
-                let has_acls = self.tokens.enabled();
-                drop(self.spawn(move |route| probes::token(route, has_acls, serial, question)))
+                let tokens = self.tokens.clone();
+                drop(self.spawn(move |route| probes::token(route, tokens, serial, question)))
             }
             Effect::Probe => drop(self.spawn(probes::leader)),
             Effect::DoubtServer => self.route.servers().into_iter().for_each(crate::Servers::doubt_first),

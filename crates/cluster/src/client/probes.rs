@@ -1,22 +1,21 @@
 //! Finds out whether the servers have a leader, and what has become of a token.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use acl::Secret;
 use answers::outage::Heard;
-use answers::{Input, Question, Serial, TokenState, digest};
+use answers::{Input, Question, Serial, TokenState};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use state::acl::{Expanded, Policy, Token, TokenAnswer};
+use state::acl::TokenAnswer;
 use tokio::time::sleep;
 
 use super::ClientAnswers;
 use super::read::Context;
-use crate::tokens::lookup::fetch_token;
-use crate::{Route, Servers};
+use crate::tokens::lookup::{TokenCache, fetch_token};
+use crate::{Error, Route, Servers};
 
 const TIMEOUT: Duration = Duration::from_millis(900);
 /// The server in use has this long to name a leader before the others are probed too.
@@ -57,33 +56,25 @@ pub(super) async fn leader(route: Route) -> Input {
     Input::Probed { heard, outrun: None }
 }
 
-pub(super) async fn token(route: Route, has_acls: bool, serial: Serial, question: Arc<Question>) -> Input {
-    let state = match Context::of(&question).may.secret().filter(|_| has_acls) {
-        Some(secret) => read_token(&route.admitted(), secret).await,
+pub(super) async fn token(route: Route, tokens: TokenCache, serial: Serial, question: Arc<Question>) -> Input {
+    let state = match Context::of(&question).may.secret().filter(|_| tokens.enabled()) {
+        Some(secret) => read_token(&route.admitted(), &tokens, secret).await,
         None => TokenState::Valid { expires: i64::MAX, rules: None },
     };
     Input::Token { token: question.token, serial, state }
 }
 
-async fn read_token(route: &Route, secret: &Secret) -> TokenState {
-    match fetch_token(route, secret).await {
-        Ok(TokenAnswer { token: Some(token), expanded }) => TokenState::Valid {
+async fn read_token(route: &Route, tokens: &TokenCache, secret: &Secret) -> TokenState {
+    match &fetch_token(route, secret).await {
+        Ok(answer @ TokenAnswer { token: Some(token), .. }) => TokenState::Valid {
             expires: token.expires().map_or(i64::MAX, |end| end.unix_seconds()),
-            rules: Some(hash_of_rules(&token, &expanded.unwrap_or_default())),
+            rules: tokens.discovery_rules(answer),
         },
         // The anonymous token never ends. Its first answer must not depend on this call.
         _ if secret.is_empty() => TokenState::Valid { expires: i64::MAX, rules: None },
-        Ok(_) => TokenState::Gone,
+        // Consul's servers report the token as a missing record.
+        Ok(_) | Err(Error::Refused(state::Error::NotFound(_))) => TokenState::Gone,
         Err(error) if error.is_unknown_token() => TokenState::Gone,
         Err(_) => TokenState::Unread,
     }
-}
-
-/// It is saved with the answers. So it depends only on the rules, and not on how a server encodes a token.
-fn hash_of_rules(token: &Token, expanded: &Expanded) -> u64 {
-    let hash = |policy: &Arc<Policy>| digest(&[policy.rules.as_bytes(), policy.datacenters.join(",").as_bytes()]);
-    let policies: BTreeSet<_> = expanded.policies.iter().map(hash).collect();
-    let all = digest(&[Vec::from_iter(policies).as_flattened(), token.rules.as_bytes()]);
-
-    u64::from_be_bytes(*all.first_chunk().expect("the hash has 32 bytes"))
 }

@@ -171,7 +171,9 @@ impl ClientAnswers {
         let Context { query, may, datacenter, .. } = Context::of(question);
 
         let home = route.of_datacenter(self.route.datacenter());
-        let rights = self.tokens.rights(&home, may.secret());
+        // The other datacenter may be down. Then an edit of other rules must not cost the cached answer.
+        let may_be_remote = datacenter.is_some() || matches!(question.shape, Shape::Executed);
+        let rights = self.tokens.rights(&home, may.secret(), may_be_remote && query.discovery().is_some());
         let rights = match question.shape {
             // Only the other datacenter may know the token.
             _ if datacenter.is_some() => rights.await.unwrap_or(None),

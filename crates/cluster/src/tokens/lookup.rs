@@ -12,8 +12,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use acl::rules::Digest;
-use acl::{AllowAll, Authorizer, DefaultPolicy, Denied, ForwardedToken, Secret, TokenAuthorizer, UnresolvedToken};
+use acl::rules::{Digest, Syntax};
+use acl::{
+    AllowAll, Authorizer, DefaultPolicy, Denied, DiscoveryRules, ForwardedToken, Rules, Secret, TokenAuthorizer,
+    UnresolvedToken,
+};
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
@@ -110,12 +113,15 @@ struct CachedToken {
     /// That of the servers' response. `number` changes with it.
     digest: Digest,
     number: u64,
+    /// The [`DiscoveryRules::hash`] of the token.
+    discovery: Option<u64>,
 }
 
 struct Fetched {
     may: TokenAuthorizer,
     expires: Option<GoTime>,
     digest: Digest,
+    discovery: Option<u64>,
 }
 
 /// The result of looking up a token.
@@ -209,13 +215,20 @@ impl TokenCache {
     }
 
     /// A number that changes with the token's permissions, if they are known. Fails for unknown tokens, and for all tokens if the down
-    /// policy denies them.
-    pub async fn rights(&self, cluster: &impl Source, token: Option<&Secret>) -> Result<Option<u64>, Error> {
+    /// policy denies them. With `is_discovery`, only the rules for services, nodes and prepared queries count.
+    pub async fn rights(
+        &self,
+        cluster: &impl Source,
+        token: Option<&Secret>,
+        is_discovery: bool,
+    ) -> Result<Option<u64>, Error> {
         let Some(token) = token.filter(|_| self.settings.enabled) else { return Ok(Some(0)) };
+        let number = |known: CachedToken| known.discovery.filter(|_| is_discovery).unwrap_or(known.number);
+
         match self.look_up(cluster, token).await? {
-            LookupResult::Fresh(known) => Ok(Some(known.number)),
+            LookupResult::Fresh(known) => Ok(Some(number(known))),
             LookupResult::Down(_) if self.denies_while_down() => Err(denied_while_down()),
-            LookupResult::Down(known) => Ok(known.map(|known| known.number)),
+            LookupResult::Down(known) => Ok(known.map(number)),
         }
     }
 
@@ -293,11 +306,11 @@ impl TokenCache {
         let mut known = lookups.kept.get(token.expose());
 
         match answer {
-            Ok(Fetched { may, expires, digest }) => {
+            Ok(Fetched { may, expires, digest, discovery }) => {
                 lookups.number += 1;
                 let number = known.filter(|known| known.digest == digest).map_or(lookups.number, |known| known.number);
                 let grants = Arc::clone(may.grants());
-                let new = CachedToken { may: Arc::new(may), until, expires, digest, number };
+                let new = CachedToken { may: Arc::new(may), until, expires, digest, number, discovery };
 
                 lookups.kept.put(token.expose(), &grants, new.clone());
                 Ok(LookupResult::Fresh(new))
@@ -330,13 +343,25 @@ impl TokenCache {
     async fn ask(&self, cluster: &impl Source, token: &Secret) -> Result<Fetched, Error> {
         let answer = fetch_token(cluster, token).await?;
         let digest = digest_of(&answer)?;
+        let discovery = self.discovery_rules(&answer).map(|rules| rules.hash);
         let expires = answer.token.as_deref().and_then(Token::expires);
 
         let resolved =
             Resolved::told_with(answer, cluster.datacenter(), server::wall_clock(), |text| self.parsed.parse(text));
         let resolved = resolved.map_err(state::Error::from)?;
         let may = resolved.shared_authorizer(self.settings.default, |digest| self.lookups.lock().kept.grants(digest));
-        Ok(Fetched { may, expires, digest })
+        Ok(Fetched { may, expires, digest, discovery })
+    }
+
+    /// It covers the policies of all datacenters. `None` if one of them cannot be parsed.
+    pub(crate) fn discovery_rules(&self, TokenAnswer { token, expanded }: &TokenAnswer) -> Option<DiscoveryRules> {
+        let legacy = Rules::parse_stored(&token.as_ref()?.rules, Syntax::Legacy).ok()?;
+        let mut all = vec![(Arc::new(legacy), &[][..])];
+
+        for policy in expanded.iter().flat_map(|expanded| &expanded.policies) {
+            all.push((self.parsed.parse(&policy.rules).ok()?, &policy.datacenters));
+        }
+        Some(DiscoveryRules::of(all.iter().map(|(rules, datacenters)| (&**rules, *datacenters))))
     }
 }
 
@@ -384,13 +409,19 @@ mod tests {
                 let cache = TokenCache::new(LookupSettings { enabled: true, down, ttl, ..LookupSettings::default() });
                 for (end, expected) in [(future, Some(future)), (past, None)] {
                     let until = Instant::now() + ttl;
-                    let known =
-                        CachedToken { may: Arc::new(AllowAll), until, expires: Some(end), digest: [0; _], number: 0 };
+                    let known = CachedToken {
+                        may: Arc::new(AllowAll),
+                        until,
+                        expires: Some(end),
+                        digest: [0; _],
+                        number: 0,
+                        discovery: None,
+                    };
                     let grants = Arc::new(acl::Grants::compile(&[], acl::DefaultPolicy::Deny));
                     cache.lookups.lock().kept.put("secret", &grants, known);
                     let resolved = cache.resolve(&NoServers, &secret).await;
                     assert_eq!(resolved.ok().map(|token| token.expires), expected.map(Some), "{down:?} {ttl:?}");
-                    assert_eq!(cache.rights(&NoServers, Some(&secret)).await.is_ok(), expected.is_some());
+                    assert_eq!(cache.rights(&NoServers, Some(&secret), false).await.is_ok(), expected.is_some());
                 }
             }
         }

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use acl::{DiscoveryRules, Rules};
 use answers::chunks::Chunked;
 use answers::file::Saved;
 use answers::outage::report::{Health, Report};
@@ -28,7 +29,7 @@ pub(super) const TRANSIT_MAX: Duration = Duration::from_millis(1500);
 /// After this time, a call without a server or a leader fails.
 const TIMEOUT: Duration = Duration::from_secs(4);
 const REVIEW_INTERVAL: Duration = Duration::from_secs(5);
-/// The rules of a token are edited this often, without an effect on its answers.
+/// A token loses a rule this often. Its answers do not depend on that rule.
 const EDIT_INTERVAL_S: u64 = 12;
 
 /// What a restart of the agent loses.
@@ -159,9 +160,12 @@ impl World {
         }
 
         let is_mortal = token == Token::Mortal && self.planted != Planted::ExpiryIgnored;
-        // An edit may cost a token its answers, and the oracle expects those of the plain token.
+        // A loss may cost a token its answers, and the oracle expects those of the plain token.
         let edits = if token == Token::Plain { 0 } else { self.now.as_secs() / EDIT_INTERVAL_S };
-        TokenState::Valid { expires: if is_mortal { self.expires } else { i64::MAX }, rules: Some(edits) }
+        let rules = Rules::parse(&format!(r#"service "s{edits}" {{ policy = "read" }}"#)).expect("it is valid");
+
+        let expires = if is_mortal { self.expires } else { i64::MAX };
+        TokenState::Valid { expires, rules: Some(DiscoveryRules::of([(&rules, &[][..])])) }
     }
 
     pub(super) fn wake_calls(&mut self) {

@@ -180,6 +180,21 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn the_rights_for_discovery_change_only_with_its_rules() {
+        let cache = TokenCache::new(LookupSettings { enabled: true, ..LookupSettings::default() });
+        let secret = Secret::new("secret");
+        let rights = async |more: &str, is_discovery| {
+            let rules = format!(r#"service "a" {{ policy = "read" }} {more} "b" {{ policy = "read" }}"#);
+            let server = OldServer(json!({"Token": {"Type": "client", "Rules": rules}}));
+            cache.rights(&server, Some(&secret), is_discovery).await.unwrap().unwrap()
+        };
+
+        assert_eq!(rights("key", true).await, rights("event", true).await);
+        assert_ne!(rights("key", true).await, rights("node", true).await);
+        assert_ne!(rights("key", false).await, rights("event", false).await);
+    }
+
+    #[tokio::test]
     async fn unknown_tokens_and_local_tokens_of_other_datacenters_are_refused() {
         for response in [json!({"Token": null}), json!({"Token": {"Local": true}, "SourceDatacenter": "dc2"})] {
             assert_eq!(writable(response, DefaultPolicy::Allow).await, None);

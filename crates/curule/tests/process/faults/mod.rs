@@ -27,7 +27,7 @@ mod lock_signals;
 mod members;
 mod metrics;
 mod mirrors;
-mod offline;
+pub(crate) mod offline;
 mod one_route;
 mod operating_in_outages;
 mod operators;

@@ -110,7 +110,7 @@ pub(crate) fn await_saved(home: &Home, answers: usize) {
 }
 
 /// How often the file with the answers has this text.
-fn count_saved(home: &Home, text: &[u8]) -> usize {
+pub(crate) fn count_saved(home: &Home, text: &[u8]) -> usize {
     let file = std::fs::read(home.data_dir().join("offline/answers")).unwrap_or_default();
     file.windows(text.len()).filter(|window| *window == text).count()
 }

@@ -8,6 +8,8 @@ use super::{
     Node, ROOT, may_write, only_healthy_instances_are_found, requests_that_would_change_their_meaning_are_refused,
 };
 use crate::clusters::tls::Authority;
+use crate::faults::offline::count_saved;
+use crate::harness::wait_until;
 
 #[test]
 fn curule_alone() {
@@ -61,6 +63,9 @@ pub(super) fn check(server: Program, client: Program) {
     let Some(client) = Node::start(client, &authority, "dc1-client", &json!({"retry_join": [server.lan]})) else {
         return;
     };
+    if client.program == Curule {
+        a_deleted_token_loses_its_saved_answers(&server, &client);
+    }
     only_healthy_instances_are_found(&server, "dc1", &client);
     tokens_have_their_permissions(&server, &client);
     if server.program != Consul1_16 {
@@ -85,6 +90,18 @@ pub(super) fn check(server: Program, client: Program) {
             500
         });
     }
+}
+
+fn a_deleted_token_loses_its_saved_answers(server: &Node, client: &Node) {
+    let token = server.write("PUT /v1/acl/token", json!({"ServiceIdentities": [{"ServiceName": "job"}]})).json();
+    let secret = token["SecretID"].as_str().expect("a secret");
+    wait_until("its answer is saved", || {
+        client.send(secret, "GET /v1/catalog/nodes?stale", &json!({}));
+        count_saved(&client.home, b"expires") == 1
+    });
+
+    server.write(&format!("DELETE /v1/acl/token/{}", token["AccessorID"].as_str().expect("an ID")), json!({}));
+    wait_until("its answer is gone", || count_saved(&client.home, b"expires") == 0);
 }
 
 fn a_timeline_with_an_agent_of_consul_is_partial(server: &Node, client: &Node) {

@@ -44,6 +44,28 @@ fn tokens_stay_in_1_7() {
     check_without_token_replication(Consul1_7, Curule);
 }
 
+#[test]
+fn an_edit_of_other_rules_keeps_the_cached_answers_of_a_lost_datacenter() {
+    let authority = Authority::new();
+    let start = |name, config| Node::start(Curule, &authority, name, &config).unwrap();
+    let primary = start("dc1-server", json!({}));
+    let secondary = start("dc2-server", json!({"retry_join_wan": [primary.wan]}));
+    let client = start("dc1-client", json!({"retry_join": [primary.lan]}));
+
+    let policy = |more: &str| json!({"Name": "app", "Rules": may_write("consul") + more});
+    let id = primary.write("PUT /v1/acl/policy", policy("")).json()["ID"].take();
+    let token = primary.token(json!({"Policies": [{"ID": id}]}));
+    let status = |request| client.send(&token, request, &json!({})).code;
+    let lookup = "GET /v1/catalog/services?cached&dc=dc2";
+    wait_within(PATIENCE, "the answer is cached", || status(lookup) == 200);
+
+    secondary.agent.crash();
+    let edited = policy(r#" agent_prefix "" { policy = "read" }"#);
+    primary.write(&format!("PUT /v1/acl/policy/{}", id.as_str().unwrap()), edited);
+    wait_within(PATIENCE, "the client knows the new rule", || status("GET /v1/agent/self") == 200);
+    assert_eq!(status(lookup), 200);
+}
+
 pub(super) fn check(primary: Program, secondary: Program) {
     let authority = Authority::new();
     let Some(primary) = Node::start(primary, &authority, "dc1-server", &json!({})) else { return };

@@ -53,7 +53,7 @@ struct Node {
     agent: Process,
     lan: String,
     wan: String,
-    _home: Home,
+    home: Home,
 }
 
 impl Node {
@@ -83,7 +83,7 @@ impl Node {
         let at = |port| SocketAddr::from(([127, 0, 0, 1], port));
         let agent = home.spawn(Agent::at(at(http), Some(at(dns))), &command);
         wait_until("the agent listens", || TcpStream::connect(at(http)).is_ok());
-        let node = Node { program, agent, lan: at(lan).to_string(), wan: at(wan).to_string(), _home: home };
+        let node = Node { program, agent, lan: at(lan).to_string(), wan: at(wan).to_string(), home };
         node.wait_for("/v1/acl/policies", |policies| policies[0].is_object());
         node.wait_for("/v1/agent/self", Value::is_object);
         node.wait_for("/v1/connect/ca/roots", |roots| roots["Roots"][0].is_object());
