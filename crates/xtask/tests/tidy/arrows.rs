@@ -16,7 +16,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("bridge", &["wire"]),
     ("state", &["go", "acl", "bridge", "ca", "filter", "wire"]),
     ("local", &["go", "acl", "state", "wire"]),
-    ("answers", &["state", "wire"]),
+    ("answers", &["acl", "state", "wire"]),
     ("doctor", &["wire"]),
     ("gossip", &["go", "wire"]),
     ("replica", &["acl", "bridge", "state", "wire"]),
