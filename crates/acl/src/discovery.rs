@@ -5,10 +5,9 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
 
 use crate::Rules;
-use crate::rules::{Kind, Level};
+use crate::rules::{Kind, Level, digest_of_parts};
 
 /// Of a token with more rules, the summary has only the hash.
 const RULES_MAX: usize = 512;
@@ -42,8 +41,7 @@ impl DiscoveryRules {
 
             for rule in rules.named.iter().filter(|rule| is_discovery(rule.kind)) {
                 let word = if rule.exact { rule.kind.word() } else { rule.kind.prefix_word() };
-                let at =
-                    |level: Level| hash_of([word.as_bytes(), &rule.name, scope.as_bytes(), level.word().as_bytes()]);
+                let at = |level| rule_hash(word, &rule.name, &scope, level);
 
                 match rule.level.level {
                     Level::Deny => denials.extend([at(Level::Deny)]),
@@ -54,42 +52,62 @@ impl DiscoveryRules {
             }
         }
 
-        let hash = hash_of(denials.iter().chain(&grants).map(|rule| rule.to_be_bytes()));
+        let hash = short_digest(denials.iter().chain(&grants).map(|rule| rule.to_be_bytes()));
         let is_short = denials.len() + grants.len() <= RULES_MAX;
         let lists = is_short.then(|| Lists { denials: Vec::from_iter(denials), grants: Vec::from_iter(grants) });
         DiscoveryRules { hash, lists }
     }
 
-    /// Whether these rules are sure to allow all that the `old` ones did.
+    /// Whether these rules are sure to allow all that the `old` ones did. Pass `None` if those are unknown.
     #[must_use]
-    pub fn covers(&self, old: &DiscoveryRules) -> bool {
-        let has_all = |all: &[u64], some: &[u64]| some.iter().all(|rule| all.binary_search(rule).is_ok());
+    pub fn covers(&self, old: Option<&DiscoveryRules>) -> bool {
+        let is_same = old.is_some_and(|old| old.hash == self.hash);
+        let old = old.and_then(|old| old.lists.as_ref());
 
-        match (&self.lists, &old.lists) {
-            (Some(new), Some(old)) => has_all(&new.grants, &old.grants) && has_all(&old.denials, &new.denials),
-            _ => self.hash == old.hash,
-        }
+        is_same || self.lists.as_ref().is_some_and(|new| old.is_some_and(|old| new.extend(old)) || new.read_all())
+    }
+
+    /// The memory that it takes.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        let rules = self.lists.as_ref().map_or(0, |lists| lists.denials.len() + lists.grants.len());
+        size_of::<Self>() + rules * size_of::<u64>()
     }
 }
 
-fn hash_of(parts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> u64 {
-    let mut hash = Sha256::new();
-    for part in parts {
-        hash.update((part.as_ref().len() as u64).to_be_bytes());
-        hash.update(part);
+impl Lists {
+    fn extend(&self, old: &Lists) -> bool {
+        has_all(&self.grants, &old.grants) && has_all(&old.denials, &self.denials)
     }
-    u64::from_be_bytes(*hash.finalize().first_chunk().expect("the hash has 32 bytes"))
+
+    /// No lookup needs more than that. Any token may execute a prepared query.
+    fn read_all(&self) -> bool {
+        let needed = [Kind::Service, Kind::Node].map(|kind| rule_hash(kind.prefix_word(), b"", "", Level::Read));
+        self.denials.is_empty() && has_all(&self.grants, &needed)
+    }
+}
+
+fn has_all(sorted: &[u64], some: &[u64]) -> bool {
+    some.iter().all(|rule| sorted.binary_search(rule).is_ok())
+}
+
+fn rule_hash(word: &str, name: &[u8], scope: &str, level: Level) -> u64 {
+    short_digest([word.as_bytes(), name, scope.as_bytes(), level.word().as_bytes()])
+}
+
+fn short_digest(parts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> u64 {
+    u64::from_be_bytes(*digest_of_parts(parts).first_chunk().expect("the hash has 32 bytes"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::{DiscoveryRules, RULES_MAX, Rules};
 
-    /// Each rule is a policy of its own, written as `kind name level [datacenter]`.
+    /// Each rule is a policy of its own, written as `kind name level [datacenter]`. A dash is the empty name.
     fn summary(rules: &str) -> DiscoveryRules {
         let policy = |rule: &str| {
             let words = Vec::from_iter(rule.split_whitespace().map(str::to_owned));
-            let text = format!("{} {:?} {{ policy = {:?} }}", words[0], words[1], words[2]);
+            let text = format!("{} {:?} {{ policy = {:?} }}", words[0], words[1].trim_matches('-'), words[2]);
             (Rules::parse(&text).unwrap(), words[3..].to_vec())
         };
 
@@ -110,14 +128,28 @@ mod tests {
             ("service_prefix a read", "service_prefix a read, service ab deny", false),
             ("query a read", "query a read dc2", false),
         ] {
-            assert_eq!(summary(new).covers(&summary(old)), is_covered, "from {old} to {new}");
+            assert_eq!(summary(new).covers(Some(&summary(old))), is_covered, "from {old} to {new}");
+        }
+    }
+
+    #[test]
+    fn rules_that_read_every_service_and_node_cover_any_others() {
+        for (new, is_covered) in [
+            ("service_prefix - read, node_prefix - write", true),
+            ("service_prefix - read, node_prefix - read, node n deny", false),
+            ("service_prefix - read, node_prefix - read dc2", false),
+            ("service_prefix - read", false),
+        ] {
+            for old in [None, Some(&summary("service a write"))] {
+                assert_eq!(summary(new).covers(old), is_covered, "{new}");
+            }
         }
     }
 
     #[test]
     fn of_a_long_list_only_the_same_rules_are_no_loss() {
         let long = Vec::from_iter((0..=RULES_MAX).map(|at| format!("service s{at} read"))).join(",");
-        let covers = |more: &str| summary(&format!("{long}, {more}")).covers(&summary(&long));
+        let covers = |more: &str| summary(&format!("{long}, {more}")).covers(Some(&summary(&long)));
 
         assert_eq!(["key k read", "service more read"].map(covers), [true, false]);
     }

@@ -3,7 +3,6 @@
 use std::any::Any;
 use std::sync::Arc;
 
-use sha2::{Digest as _, Sha256};
 use state::catalog::ServiceQuery;
 
 pub type Digest = [u8; 32];
@@ -16,8 +15,8 @@ pub struct Question {
     pub key: Digest,
     pub shape: Shape,
     pub sharing: Sharing,
-    /// Makes the same question without its filter for health, if the caller can send that.
-    pub unfiltered: fn(&Question) -> Option<Question>,
+    /// Makes a lookup of instances with the same token, if the caller can send it.
+    pub lookup: fn(&Question, ServiceQuery) -> Option<Question>,
     /// The memory that it takes, with its context.
     pub bytes: usize,
     /// What the caller needs in order to send it.
@@ -58,12 +57,7 @@ pub enum Sharing {
 /// Hashes these parts, which may contain any bytes.
 #[must_use]
 pub fn digest(parts: &[&[u8]]) -> Digest {
-    let mut hash = Sha256::new();
-    for part in parts {
-        hash.update((part.len() as u64).to_be_bytes());
-        hash.update(part);
-    }
-    hash.finalize().into()
+    acl::rules::digest_of_parts(parts)
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use state::catalog::ServiceQuery;
 use state::health::HealthFilter;
 use state::{Index, ReadMode};
 
@@ -196,7 +197,8 @@ impl Answers {
         let Shape::Instances(query) = &read.question.shape else { return None };
         let is_needed = self.corrects() && read.takes_memory() && query.health_filter_type != HealthFilter::All;
 
-        is_needed.then(|| (read.question.unfiltered)(&read.question))?.map(Arc::new)
+        let all = is_needed.then(|| ServiceQuery { health_filter_type: HealthFilter::All, ..(**query).clone() })?;
+        (read.question.lookup)(&read.question, all).map(Arc::new)
     }
 
     /// `None` if the reader needs a call of its own.

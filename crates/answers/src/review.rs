@@ -2,8 +2,8 @@
 //!
 //! If a token is gone, its answers go. If it may have lost a permission, a server is asked for each answer again.
 //!
-//! Invariants: one call runs at a time. An edit that takes nothing away costs no answer. An answer from before a known
-//! loss stays only until its turn.
+//! Invariants: one call runs at a time. An edit that takes nothing away costs no answer. An answer from before a
+//! possible loss stays only until its turn.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,10 +31,12 @@ pub(crate) struct Review {
     /// A question of each token that this round has not read yet. The next one is last.
     tokens: Vec<Arc<Question>>,
     reading: Option<Serial>,
+    /// A question of the token whose turn it is.
+    current: Option<Arc<Question>>,
     /// The entries that were filled before their token lost something. The next one is last.
     outdated: Vec<Digest>,
     /// They count only when no entry is outdated any more. So a restart before that finds the loss again.
-    new_rules: Option<(Digest, DiscoveryRules)>,
+    new_rules: Option<(Digest, Arc<DiscoveryRules>)>,
 }
 
 impl Answers {
@@ -68,6 +70,7 @@ impl Answers {
         };
         let serial = self.next_serial();
         self.review.reading = Some(serial);
+        self.review.current = Some(Arc::clone(&question));
         self.effects.push(Effect::ReadToken(serial, question));
     }
 
@@ -96,20 +99,32 @@ impl Answers {
         self.reread_next_answer();
     }
 
-    fn compare_rules(&mut self, token: Digest, rules: DiscoveryRules) {
-        let is_covered = |old| old == rules.hash || self.tokens.summary(old).is_some_and(|old| rules.covers(old));
+    fn compare_rules(&mut self, token: Digest, rules: Arc<DiscoveryRules>) {
+        let hash = self.tokens.rules(&token);
+        let old = hash.and_then(|hash| self.tokens.summary(hash));
 
-        if !self.tokens.rules(&token).is_none_or(is_covered) {
+        if hash != Some(rules.hash) && !rules.covers(old.map(Arc::as_ref)) {
             let own = self.saved_entries().filter(|(_, entry)| entry.token == token);
             self.review.outdated = own.map(|(key, _)| *key).collect();
         }
         self.review.new_rules = Some((token, rules));
     }
 
-    /// An answer that was loaded, and not asked for since, has no question. So it is dropped.
+    /// An answer that was loaded, and not asked for since, has no question. The file has only the lookups of instances.
+    fn question_of(&self, key: &Digest) -> Option<Arc<Question>> {
+        let entry = self.store.peek(key)?;
+        let rebuilt = || {
+            let other = self.review.current.as_ref()?;
+            let question = (other.lookup)(other, (*entry.form.as_ref()?.query).clone())?;
+            (question.key == *key).then(|| Arc::new(question))
+        };
+
+        entry.question.clone().or_else(rebuilt)
+    }
+
     fn reread_next_answer(&mut self) {
         while let Some(&key) = self.review.outdated.last() {
-            if let Some(question) = self.store.peek(&key).and_then(|entry| entry.question.clone()) {
+            if let Some(question) = self.question_of(&key) {
                 self.fetch(Owner::Review, &question, ReadMode::Stale, None);
                 return;
             }
@@ -122,6 +137,7 @@ impl Answers {
             }
             self.tokens.set_rules(&token, rules);
         }
+        self.review.current = None;
         self.plan_next_token();
     }
 

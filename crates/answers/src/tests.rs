@@ -47,7 +47,7 @@ fn read(name: impl ToString, token: u8) -> Read {
         key,
         shape: Shape::Listing,
         sharing: Sharing::Any,
-        unfiltered: |_| None,
+        lookup: |_, _| None,
         bytes: 1000,
         context: Box::new(()),
     };
@@ -69,11 +69,15 @@ fn cached(name: impl ToString, rights: u64) -> Read {
     Read { caching: Some(Box::new(caching)), ..read }
 }
 
-/// A token that may read these services.
-fn token_reading(services: &[&str]) -> TokenState {
+/// They allow reading these services.
+fn rules_for(services: &[&str]) -> Arc<acl::DiscoveryRules> {
     let rules = Vec::from_iter(services.iter().map(|name| format!("service {name:?} {{ policy = \"read\" }}")));
     let rules = acl::Rules::parse(&rules.join("\n")).unwrap();
-    TokenState::Valid { expires: 1, rules: Some(acl::DiscoveryRules::of([(&rules, &[][..])])) }
+    Arc::new(acl::DiscoveryRules::of([(&rules, &[][..])]))
+}
+
+fn token_reading(services: &[&str]) -> TokenState {
+    TokenState::Valid { expires: 1, rules: Some(rules_for(services)) }
 }
 
 fn failure(cause: Cause) -> Option<Outcome> {

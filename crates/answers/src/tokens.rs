@@ -23,7 +23,7 @@ pub enum TokenState {
     /// `expires` is in seconds since 1970. `rules` is `None` if they could not be read.
     Valid {
         expires: i64,
-        rules: Option<DiscoveryRules>,
+        rules: Option<Arc<DiscoveryRules>>,
     },
     Gone,
     /// The call has failed.
@@ -40,7 +40,7 @@ enum Knowledge {
 pub(crate) struct Tokens {
     all: LruCache<Digest, Knowledge>,
     /// By their hashes.
-    summaries: LruCache<u64, DiscoveryRules>,
+    summaries: LruCache<u64, Arc<DiscoveryRules>>,
 }
 
 impl Default for Tokens {
@@ -66,11 +66,11 @@ impl Tokens {
         if let Knowledge::Known { rules, .. } = self.all.peek(token)? { *rules } else { None }
     }
 
-    pub(crate) fn summary(&self, hash: u64) -> Option<&DiscoveryRules> {
+    pub(crate) fn summary(&self, hash: u64) -> Option<&Arc<DiscoveryRules>> {
         self.summaries.peek(&hash)
     }
 
-    pub(crate) fn add_summary(&mut self, rules: DiscoveryRules) {
+    pub(crate) fn add_summary(&mut self, rules: Arc<DiscoveryRules>) {
         self.summaries.put(rules.hash, rules);
     }
 
@@ -78,7 +78,7 @@ impl Tokens {
         self.all.put(token, Knowledge::Known { expires, rules });
     }
 
-    pub(crate) fn set_rules(&mut self, token: &Digest, new: DiscoveryRules) {
+    pub(crate) fn set_rules(&mut self, token: &Digest, new: Arc<DiscoveryRules>) {
         if let Some(Knowledge::Known { rules, .. }) = self.all.peek_mut(token) {
             *rules = Some(new.hash);
             self.add_summary(new);

@@ -190,6 +190,16 @@ pub struct Rule {
 /// A SHA-256.
 pub type Digest = [u8; 32];
 
+/// Hashes these parts, which may contain any bytes. Saved files have such hashes, so they must never change.
+pub fn digest_of_parts(parts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Digest {
+    let mut hash = Sha256::new();
+    for part in parts {
+        hash.update((part.as_ref().len() as u64).to_be_bytes());
+        hash.update(part);
+    }
+    hash.finalize().into()
+}
+
 /// The rules of one policy, parsed and checked.
 #[derive(Debug, Clone, Default, Eq)]
 pub struct Rules {

@@ -55,7 +55,7 @@ pub struct Saved {
     /// Those of the responses that follow this value.
     lengths: Vec<usize>,
     /// The summaries that the rows name.
-    rules: Vec<DiscoveryRules>,
+    rules: Vec<Arc<DiscoveryRules>>,
     sightings: Arc<Sightings>,
     #[serde(skip)]
     responses: Vec<Arc<Chunked>>,

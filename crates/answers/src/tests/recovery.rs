@@ -16,10 +16,10 @@ use crate::{Found, Input, Outcome, Question, Read, Response, Shape};
 
 type Body = BTreeMap<String, Vec<CheckServiceNode>>;
 
-fn question(health_filter_type: HealthFilter) -> Question {
+pub(super) fn question(health_filter_type: HealthFilter) -> Question {
     let shape = Shape::Instances(Arc::new(ServiceQuery { health_filter_type, ..ServiceQuery::default() }));
     let plain = Arc::into_inner(read(health_filter_type as u8, 0).question).unwrap();
-    Question { shape, unfiltered: |_| Some(question(HealthFilter::All)), ..plain }
+    Question { shape, lookup: |_, query| Some(question(query.health_filter_type)), ..plain }
 }
 
 impl Rig {

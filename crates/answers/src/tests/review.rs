@@ -1,10 +1,14 @@
 //! The rounds in which the tokens of the lasting answers are read again.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use state::health::HealthFilter;
+
+use super::recovery::question;
 use super::{Rig, failure, read, token_reading};
 use crate::outage::Heard;
-use crate::{Cause, Input, TokenState};
+use crate::{Cause, Input, Read, TokenState};
 
 const INTERVAL_MS: u64 = 30_000;
 
@@ -21,13 +25,17 @@ impl Rig {
         rig
     }
 
-    /// Only the name 0 is looked up again. The token may now read these services.
-    fn restarted_and_reviewed(&self, services: &[&str]) -> Rig {
+    /// The token may now read these services.
+    fn restarted(&self, services: &[&str]) -> Rig {
         let mut rig = Rig::reviewing(0);
         rig.handle(Input::Loaded(Box::new(self.answers.snapshot(self.now, true))));
         rig.handle(Input::Servers { servers: 1, members: 2 });
+        Rig { token: token_reading(services), ..rig }
+    }
 
-        rig.token = token_reading(services);
+    /// Only the name 0 is looked up again.
+    fn restarted_and_reviewed(&self, services: &[&str]) -> Rig {
+        let mut rig = self.restarted(services);
         rig.ask(read(0, 0));
         rig.pass(INTERVAL_MS);
         rig.reply(|_| true, None);
@@ -92,7 +100,7 @@ fn only_a_token_that_is_known_to_be_gone_loses_its_answers() {
 }
 
 #[test]
-fn loaded_answers_go_only_if_their_token_has_lost_something() {
+fn loaded_answers_go_only_if_their_token_may_have_lost_something() {
     let known = Rig::reviewing(1);
     let mut unknown = Rig::reviewing(1);
     unknown.answers.tokens.set([0; _], 1, None);
@@ -100,11 +108,27 @@ fn loaded_answers_go_only_if_their_token_has_lost_something() {
     for (saved, edits, expected) in [
         (&known, [&["web"][..], &["web", "more"]], [5, 5, 5]),
         (&known, [&["web", "more"], &["web"]], [5, 0, 0]),
-        (&unknown, [&["other"], &["other"]], [5, 5, 5]),
+        (&unknown, [&["other"], &["other"]], [5, 0, 0]),
     ] {
         let once = saved.restarted_and_reviewed(edits[0]);
         assert_eq!(once.restarted_and_reviewed(edits[1]).recalled(), expected, "{edits:?}");
     }
+}
+
+#[test]
+fn a_loaded_lookup_of_instances_is_read_again_with_the_token_of_another() {
+    let lookup = |filter| Read { question: Arc::new(question(filter)), ..read("", 0) };
+    let mut saved = Rig::reviewing(0);
+    saved.ask(lookup(HealthFilter::OnlyPassing));
+
+    let mut rig = saved.restarted(&["other"]);
+    rig.ask(lookup(HealthFilter::All));
+    rig.index = 6;
+    rig.pass(INTERVAL_MS);
+    (0..2).for_each(|_| rig.reply(|_| true, None));
+
+    let indexes = rig.answers.saved_entries().map(|(_, entry)| entry.kept.as_ref().unwrap().found.meta.index.0);
+    assert_eq!(Vec::from_iter(indexes), [6, 6]);
 }
 
 #[test]

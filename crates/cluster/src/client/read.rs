@@ -14,7 +14,7 @@ use metrics::{Counter, counter};
 use server::ReadMode;
 use state::Level;
 use state::catalog::ServiceQuery;
-use state::health::{HealthFilter, HealthServiceNodes};
+use state::health::HealthServiceNodes;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -91,7 +91,7 @@ impl Context {
         let shape = discovery.map_or(Shape::Other, Discovery::shape);
         // The arguments are also in the query and in the shape.
         let bytes = QUESTION_BYTES + 3 * self.args.len();
-        Ok(Question { query, token, key, shape, sharing, unfiltered, bytes, context: Box::new(self) })
+        Ok(Question { query, token, key, shape, sharing, lookup, bytes, context: Box::new(self) })
     }
 }
 
@@ -219,17 +219,16 @@ fn question_of(
     context.into_question(discovery, sharing)
 }
 
-/// The same lookup, with the failing instances too. `None` for another datacenter: the agent never corrects its answers.
-fn unfiltered(question: &Question) -> Option<Question> {
-    let Shape::Instances(filtered) = &question.shape else { return None };
+/// `None` for a question of another datacenter: the agent never corrects or saves its answers.
+fn lookup(question: &Question, query: ServiceQuery) -> Option<Question> {
     let Context { may, caller, is_prompt, datacenter: None, .. } = Context::of(question) else { return None };
 
-    let all = HealthServiceNodes(ServiceQuery { health_filter_type: HealthFilter::All, ..(**filtered).clone() });
-    let query = all.boxed();
+    let instances = HealthServiceNodes(query);
+    let query = instances.boxed();
     let args = query.encode().ok()?.into();
     let context =
         Context { query, args, may: Arc::clone(may), caller: *caller, is_prompt: *is_prompt, datacenter: None };
-    context.into_question(Some(&all), question.sharing).ok()
+    context.into_question(Some(&instances), question.sharing).ok()
 }
 
 fn error_of(refusal: Refusal) -> Error {

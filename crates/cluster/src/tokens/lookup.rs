@@ -12,9 +12,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use acl::rules::{Digest, Syntax};
+use acl::rules::Digest;
 use acl::{
-    AllowAll, Authorizer, DefaultPolicy, Denied, DiscoveryRules, ForwardedToken, Rules, Secret, TokenAuthorizer,
+    AllowAll, Authorizer, DefaultPolicy, Denied, DiscoveryRules, ForwardedToken, Secret, TokenAuthorizer,
     UnresolvedToken,
 };
 use futures_util::FutureExt as _;
@@ -353,15 +353,8 @@ impl TokenCache {
         Ok(Fetched { may, expires, digest, discovery })
     }
 
-    /// It covers the policies of all datacenters. `None` if one of them cannot be parsed.
-    pub(crate) fn discovery_rules(&self, TokenAnswer { token, expanded }: &TokenAnswer) -> Option<DiscoveryRules> {
-        let legacy = Rules::parse_stored(&token.as_ref()?.rules, Syntax::Legacy).ok()?;
-        let mut all = vec![(Arc::new(legacy), &[][..])];
-
-        for policy in expanded.iter().flat_map(|expanded| &expanded.policies) {
-            all.push((self.parsed.parse(&policy.rules).ok()?, &policy.datacenters));
-        }
-        Some(DiscoveryRules::of(all.iter().map(|(rules, datacenters)| (&**rules, *datacenters))))
+    pub(crate) fn discovery_rules(&self, answer: &TokenAnswer) -> Option<Arc<DiscoveryRules>> {
+        self.parsed.summary(answer)
     }
 }
 

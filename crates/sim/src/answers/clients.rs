@@ -78,13 +78,13 @@ impl Lookup {
             Form::Listing => (Shape::Listing, Sharing::SameQuery),
             _ => (Shape::Instances(Arc::new(self.query())), Sharing::Any),
         };
-        let unfiltered = |question: &Question| {
-            let lookup = Lookup::of(question);
-            (lookup.form == Form::Passing).then(|| Lookup { form: Form::All, ..lookup }.question(question.token))
+        let lookup = |question: &Question, query| {
+            let all = [Form::All, Form::Passing, Form::Tagged].map(|form| Lookup { form, ..Lookup::of(question) });
+            all.into_iter().find(|lookup| lookup.query() == query).map(|lookup| lookup.question(question.token))
         };
 
         let key = digest(&[&query, &token]);
-        Question { query, token, key, shape, sharing, unfiltered, bytes: 100, context: Box::new(self) }
+        Question { query, token, key, shape, sharing, lookup, bytes: 100, context: Box::new(self) }
     }
 
     pub(super) fn of(question: &Question) -> Lookup {

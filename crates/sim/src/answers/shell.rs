@@ -165,7 +165,7 @@ impl World {
         let rules = Rules::parse(&format!(r#"service "s{edits}" {{ policy = "read" }}"#)).expect("it is valid");
 
         let expires = if is_mortal { self.expires } else { i64::MAX };
-        TokenState::Valid { expires, rules: Some(DiscoveryRules::of([(&rules, &[][..])])) }
+        TokenState::Valid { expires, rules: Some(DiscoveryRules::of([(&rules, &[][..])]).into()) }
     }
 
     pub(super) fn wake_calls(&mut self) {
