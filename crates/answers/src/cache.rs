@@ -1,6 +1,6 @@
 //! `?cached`, and DNS with `dns_config.use_cache` (Consul documentation, "Agent Caching").
 //!
-//! Invariants: a cached answer goes only to its token, and only while that has the same permissions. A query that the
+//! Invariants: a cached answer goes only to its token, and only while that has lost no permission. A query that the
 //! servers refuse leaves the cache at once. No reply of the servers makes the refreshing spin.
 
 use std::collections::BTreeSet;
@@ -14,9 +14,10 @@ use state::{Index, ReadMode};
 use crate::calls::Owner;
 use crate::kept::Kept;
 use crate::reader::Event;
+use crate::rights::Edit;
 use crate::store::Class;
 use crate::timers::Timer;
-use crate::{Answers, Digest, Failure, Found, Note, Question, ReadId, Serial, Shape};
+use crate::{Answers, Digest, Failure, Found, Note, Question, ReadId, Rights, Serial, Shape};
 
 /// An entry expires this long after it was last read.
 const TTL: Duration = Duration::from_secs(3 * 24 * 60 * 60);
@@ -32,13 +33,15 @@ const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(8);
 /// A call that returns the same index sooner than this has not blocked.
 const TOO_SOON: Duration = Duration::from_secs(1);
+/// After a token has gained something, its readers wait this long for the new answer. Then they get the old one.
+const GAIN_WAIT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone)]
 pub struct Caching {
     /// Names the cached entry. Compat: each `?filter=` has its own.
     pub key: Digest,
-    /// It changes with the token's permissions. If they are unknown, the read asks a server.
-    pub rights: Option<u64>,
+    /// If they are unknown, the read asks a server.
+    pub rights: Option<Rights>,
     pub refresh: Refresh,
 }
 
@@ -67,6 +70,10 @@ impl Caching {
         !matches!(self.refresh, Refresh::OnRequest(_))
     }
 
+    fn version(&self) -> Option<u64> {
+        self.rights.as_ref().map(|rights| rights.version)
+    }
+
     pub(crate) fn accepts(&self, age: Duration, has_failed: bool) -> bool {
         let Refresh::OnRequest(control) = &self.refresh else { return true };
         let is_fresh = !control.must_revalidate && control.max_age.is_none_or(|max_age| age <= max_age);
@@ -81,6 +88,8 @@ struct Subscription {
     read_at: Duration,
     /// Since when the answer may be out of date.
     aging_since: Option<Duration>,
+    /// Set from a gain of permissions until the next answer. Readers wait for that answer until this time.
+    awaited_until: Option<Duration>,
     progress: Progress,
 }
 
@@ -121,6 +130,11 @@ impl Cache {
         Some(now.saturating_sub(self.all.peek(key)?.aging_since?))
     }
 
+    /// Until when readers wait for an answer with their token's new permissions.
+    pub(crate) fn awaited_until(&self, key: &Digest, now: Duration) -> Option<Duration> {
+        self.all.peek(key)?.awaited_until.filter(|until| now < *until)
+    }
+
     pub(crate) fn readers(&mut self, key: &Digest) -> Option<&mut BTreeSet<ReadId>> {
         Some(&mut self.all.peek_mut(key)?.readers)
     }
@@ -137,10 +151,11 @@ impl Answers {
         self.store.get(key)?.kept.as_ref().map(|kept| kept.found.clone())
     }
 
-    /// Returns the cached answer. Adds its entry if that is missing, or was made with other permissions.
+    /// Returns the cached answer. Adds its entry if that is missing, or if its token may have lost a permission.
     pub(crate) fn subscribe(&mut self, question: &Arc<Question>, caching: &Caching) -> Option<Found> {
         let key = caching.key;
-        if self.cache.all.peek(&key).is_some_and(|known| known.caching.rights == caching.rights) {
+        let is_current = self.cache.all.peek(&key).is_some_and(|known| known.caching.version() >= caching.version());
+        if is_current || self.apply_edit(caching).is_some_and(|edit| edit != Edit::Loss) {
             return self.read_entry(&key);
         }
 
@@ -155,6 +170,7 @@ impl Answers {
             readers: BTreeSet::new(),
             read_at: self.now.time,
             aging_since: None,
+            awaited_until: None,
             progress: Progress::default(),
         };
         self.cache.all.put(key, subscription);
@@ -165,6 +181,23 @@ impl Answers {
         self.expire_cached(key);
         self.refresh_cached(key);
         None
+    }
+
+    /// Gives a cached answer the newer rights of a reader. `None` without an answer.
+    fn apply_edit(&mut self, Caching { key, rights, .. }: &Caching) -> Option<Edit> {
+        let found = &self.store.peek(key)?.kept.as_ref()?.found;
+        let known = self.cache.all.peek_mut(key)?;
+        let old = std::mem::replace(&mut known.caching.rights, rights.clone())?;
+        let edit = rights.as_ref()?.edit_since(&old, found, known.caching.is_followed());
+
+        if edit == Edit::Gain {
+            known.awaited_until = Some(self.now.time + GAIN_WAIT);
+            known.progress.index = Index(0);
+            known.progress.fetch.take().into_iter().for_each(|fetch| self.cancel(fetch));
+            self.timers.clear(Timer::Refresh(*key));
+            self.refresh_cached(*key);
+        }
+        Some(edit)
     }
 
     /// The entry that makes room in a full cache. Names that are gone go first, unless a reader waits for them.
@@ -206,9 +239,13 @@ impl Answers {
 
     pub(crate) fn refresh_cached(&mut self, key: Digest) {
         let now = self.now.time;
-        let Some(Subscription { question, caching, progress, .. }) = self.cache.all.peek_mut(&key) else { return };
+        let Some(Subscription { question, caching, awaited_until, progress, .. }) = self.cache.all.peek_mut(&key)
+        else {
+            return;
+        };
         let (mode, wait) = match caching.refresh {
-            Refresh::OnRequest(_) => return,
+            Refresh::OnRequest(_) if awaited_until.is_none() => return,
+            Refresh::OnRequest(_) => (ReadMode::Stale, Duration::ZERO),
             Refresh::Followed => (ReadMode::Stale, WAIT),
             Refresh::Forward if progress.index.is_zero() => (ReadMode::Default, ACCESS_WAIT),
             Refresh::Forward => (ReadMode::Stale, ACCESS_WAIT),
@@ -279,7 +316,8 @@ impl Answers {
 
     /// Takes what a reader has fetched for an entry that is not followed.
     pub(crate) fn cache_on_request(&mut self, caching: &Caching, result: &Result<Found, Failure>) {
-        let is_own = self.cache.all.peek(&caching.key).is_some_and(|known| known.caching.rights == caching.rights);
+        let is_own =
+            self.cache.all.peek(&caching.key).is_some_and(|known| known.caching.version() == caching.version());
         if is_own && !caching.is_followed() {
             self.store_cached(caching.key, result.clone());
         }
@@ -298,6 +336,7 @@ impl Answers {
                     if Some(found.meta.index) < before { Event::Fetched(Ok(found.clone())) } else { Event::Again };
                 self.woken.extend(subscription.readers.iter().map(|id| (*id, event.clone())));
                 subscription.aging_since = (!subscription.caching.is_followed()).then_some(now);
+                subscription.awaited_until = None;
 
                 let kept = Kept { found, call: self.serial, sent: now, received: now, current_at: now };
                 self.store.change(key, |entry| entry.kept = Some(kept));
@@ -308,6 +347,10 @@ impl Answers {
             }
             Err(_) => {
                 subscription.aging_since.get_or_insert(now);
+                if let Some(until) = subscription.awaited_until.as_mut().filter(|until| now < **until) {
+                    *until = now;
+                    self.woken.extend(subscription.readers.iter().map(|id| (*id, Event::Again)));
+                }
                 self.doubt();
             }
         }

@@ -25,6 +25,7 @@ mod question;
 mod reader;
 mod response;
 mod review;
+mod rights;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -41,6 +42,7 @@ pub use crate::io::{Answer, Cause, Effect, Failure, Found, Input, Note, Now, Ori
 pub use crate::question::{Digest, Question, Shape, Sharing, digest};
 use crate::reader::{Event, Reader};
 pub use crate::response::{Renderings, Response};
+pub use crate::rights::Rights;
 use crate::timers::{Timer, Timers};
 pub use crate::tokens::TokenState;
 

@@ -212,6 +212,9 @@ impl Answers {
         let found = self.subscribe(&reader.read.question, caching);
         let age = self.cache.age(&caching.key, self.now.time);
         match found {
+            Some(_) if let Some(until) = self.cache.awaited_until(&caching.key, self.now.time) => {
+                self.timers.set(Timer::Reader(reader.id), until);
+            }
             Some(found) if caching.is_followed() && found.meta.index <= reader.awaited => {
                 self.timers.set(Timer::Reader(reader.id), reader.deadline);
             }

@@ -2,6 +2,7 @@
 
 mod recovery;
 mod review;
+mod rights;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use crate::file::Saved;
 use crate::outage::Heard;
 use crate::{
     Answer, Answers, Caching, Call, Cause, Effect, Failure, Found, Input, Method, Now, Origin, Outcome, Question, Read,
-    Refresh, Response, Settings, Shape, Sharing, TokenState, digest,
+    Refresh, Response, Rights, Settings, Shape, Sharing, TokenState, digest,
 };
 
 const DAY_MS: u64 = 24 * 3_600_000;
@@ -63,9 +64,10 @@ fn read(name: impl ToString, token: u8) -> Read {
     }
 }
 
-fn cached(name: impl ToString, rights: u64) -> Read {
+fn cached(name: impl ToString, version: u64) -> Read {
     let read = read(name, 0);
-    let caching = Caching { key: digest(&[&read.question.key]), rights: Some(rights), refresh: Refresh::Followed };
+    let rights = Some(Rights { version, discovery: None });
+    let caching = Caching { key: digest(&[&read.question.key]), rights, refresh: Refresh::Followed };
     Read { caching: Some(Box::new(caching)), ..read }
 }
 
@@ -278,7 +280,7 @@ fn the_cache_drops_what_is_not_read_or_has_other_permissions() {
     assert_eq!(rig.calls.len(), 1024);
 
     rig.pass(2 * DAY_MS);
-    assert_eq!([2, 1, 1].map(|rights| rig.ask(cached(0, rights)).origin == Origin::Server), [true, true, false]);
+    assert_eq!([2, 3, 3].map(|version| rig.ask(cached(0, version)).origin == Origin::Server), [true, true, false]);
     rig.pass(2 * DAY_MS);
     assert_eq!(rig.calls.len(), 1);
 }

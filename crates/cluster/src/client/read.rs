@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use acl::{Authorizer, Denied, Secret};
 use answers::{
-    Answer, Answers, CacheControl, Caching, Digest, Found, Input, Origin, Question, ReadId, Refresh, Refusal, Shape,
-    Sharing, digest,
+    Answer, Answers, CacheControl, Caching, Digest, Found, Input, Origin, Question, ReadId, Refresh, Refusal, Rights,
+    Shape, Sharing, digest,
 };
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -171,9 +171,7 @@ impl ClientAnswers {
         let Context { query, may, datacenter, .. } = Context::of(question);
 
         let home = route.of_datacenter(self.route.datacenter());
-        // The other datacenter may be down. Then an edit of other rules must not cost the cached answer.
-        let may_be_remote = datacenter.is_some() || matches!(question.shape, Shape::Executed);
-        let rights = self.tokens.rights(&home, may.secret(), may_be_remote && query.discovery().is_some());
+        let rights = self.tokens.rights(&home, may.secret());
         let rights = match question.shape {
             // Only the other datacenter may know the token.
             _ if datacenter.is_some() => rights.await.unwrap_or(None),
@@ -181,6 +179,7 @@ impl ClientAnswers {
             _ if self.look(Answers::is_down) => None,
             _ => timeout(RIGHTS_WAIT, rights).await.unwrap_or(Ok(None))?,
         };
+        let rights = rights.map(|all| Rights { discovery: query.discovery().and(all.discovery), ..all });
 
         let refresh = match query.spec().caching {
             caching if caching.decides_access => Refresh::Forward,

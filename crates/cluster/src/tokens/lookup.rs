@@ -17,6 +17,7 @@ use acl::{
     AllowAll, Authorizer, DefaultPolicy, Denied, DiscoveryRules, ForwardedToken, Secret, TokenAuthorizer,
     UnresolvedToken,
 };
+use answers::Rights;
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
@@ -110,18 +111,16 @@ struct CachedToken {
     may: Arc<dyn Authorizer>,
     until: Instant,
     expires: Option<GoTime>,
-    /// That of the servers' response. `number` changes with it.
+    /// That of the servers' response. The version of the rights changes with it.
     digest: Digest,
-    number: u64,
-    /// The [`DiscoveryRules::hash`] of the token.
-    discovery: Option<u64>,
+    rights: Rights,
 }
 
 struct Fetched {
     may: TokenAuthorizer,
     expires: Option<GoTime>,
     digest: Digest,
-    discovery: Option<u64>,
+    discovery: Option<Arc<DiscoveryRules>>,
 }
 
 /// The result of looking up a token.
@@ -214,21 +213,14 @@ impl TokenCache {
         })
     }
 
-    /// A number that changes with the token's permissions, if they are known. Fails for unknown tokens, and for all tokens if the down
-    /// policy denies them. With `is_discovery`, only the rules for services, nodes and prepared queries count.
-    pub async fn rights(
-        &self,
-        cluster: &impl Source,
-        token: Option<&Secret>,
-        is_discovery: bool,
-    ) -> Result<Option<u64>, Error> {
-        let Some(token) = token.filter(|_| self.settings.enabled) else { return Ok(Some(0)) };
-        let number = |known: CachedToken| known.discovery.filter(|_| is_discovery).unwrap_or(known.number);
+    /// The token's permissions, if they are known. Fails for unknown tokens, and for all tokens if the down policy denies them.
+    pub async fn rights(&self, cluster: &impl Source, token: Option<&Secret>) -> Result<Option<Rights>, Error> {
+        let Some(token) = token.filter(|_| self.settings.enabled) else { return Ok(Some(Rights::default())) };
 
         match self.look_up(cluster, token).await? {
-            LookupResult::Fresh(known) => Ok(Some(number(known))),
+            LookupResult::Fresh(known) => Ok(Some(known.rights)),
             LookupResult::Down(_) if self.denies_while_down() => Err(denied_while_down()),
-            LookupResult::Down(known) => Ok(known.map(number)),
+            LookupResult::Down(known) => Ok(known.map(|known| known.rights)),
         }
     }
 
@@ -308,9 +300,10 @@ impl TokenCache {
         match answer {
             Ok(Fetched { may, expires, digest, discovery }) => {
                 lookups.number += 1;
-                let number = known.filter(|known| known.digest == digest).map_or(lookups.number, |known| known.number);
+                let same = known.filter(|known| known.digest == digest);
+                let rights = Rights { version: same.map_or(lookups.number, |known| known.rights.version), discovery };
                 let grants = Arc::clone(may.grants());
-                let new = CachedToken { may: Arc::new(may), until, expires, digest, number, discovery };
+                let new = CachedToken { may: Arc::new(may), until, expires, digest, rights };
 
                 lookups.kept.put(token.expose(), &grants, new.clone());
                 Ok(LookupResult::Fresh(new))
@@ -343,7 +336,7 @@ impl TokenCache {
     async fn ask(&self, cluster: &impl Source, token: &Secret) -> Result<Fetched, Error> {
         let answer = fetch_token(cluster, token).await?;
         let digest = digest_of(&answer)?;
-        let discovery = self.discovery_rules(&answer).map(|rules| rules.hash);
+        let discovery = self.discovery_rules(&answer);
         let expires = answer.token.as_deref().and_then(Token::expires);
 
         let resolved =
@@ -407,14 +400,13 @@ mod tests {
                         until,
                         expires: Some(end),
                         digest: [0; _],
-                        number: 0,
-                        discovery: None,
+                        rights: answers::Rights::default(),
                     };
                     let grants = Arc::new(acl::Grants::compile(&[], acl::DefaultPolicy::Deny));
                     cache.lookups.lock().kept.put("secret", &grants, known);
                     let resolved = cache.resolve(&NoServers, &secret).await;
                     assert_eq!(resolved.ok().map(|token| token.expires), expected.map(Some), "{down:?} {ttl:?}");
-                    assert_eq!(cache.rights(&NoServers, Some(&secret), false).await.is_ok(), expected.is_some());
+                    assert_eq!(cache.rights(&NoServers, Some(&secret)).await.is_ok(), expected.is_some());
                 }
             }
         }

@@ -109,7 +109,11 @@ impl Request {
         let question = self.lookup.question(digest(&[&[token]]));
 
         let is_stale = self.manner == Manner::Stale || planted == Planted::DefaultReadsAreStale;
-        let caching = Caching { key: digest(&[&question.key]), rights: Some(0), refresh: Refresh::Followed };
+        let caching = Caching {
+            key: digest(&[&question.key]),
+            rights: Some(answers::Rights::default()),
+            refresh: Refresh::Followed,
+        };
 
         Read {
             question: Arc::new(question),

@@ -183,15 +183,16 @@ mod tests {
     async fn the_rights_for_discovery_change_only_with_its_rules() {
         let cache = TokenCache::new(LookupSettings { enabled: true, ..LookupSettings::default() });
         let secret = Secret::new("secret");
-        let rights = async |more: &str, is_discovery| {
+        let rights = async |more: &str| {
             let rules = format!(r#"service "a" {{ policy = "read" }} {more} "b" {{ policy = "read" }}"#);
             let server = OldServer(json!({"Token": {"Type": "client", "Rules": rules}}));
-            cache.rights(&server, Some(&secret), is_discovery).await.unwrap().unwrap()
+            cache.rights(&server, Some(&secret)).await.unwrap().unwrap()
         };
 
-        assert_eq!(rights("key", true).await, rights("event", true).await);
-        assert_ne!(rights("key", true).await, rights("node", true).await);
-        assert_ne!(rights("key", false).await, rights("event", false).await);
+        assert_eq!(rights("key").await.discovery, rights("event").await.discovery);
+        assert_ne!(rights("key").await.discovery, rights("node").await.discovery);
+        assert_eq!(rights("key").await.version, rights("key").await.version);
+        assert!(rights("key").await.version < rights("event").await.version);
     }
 
     #[tokio::test]

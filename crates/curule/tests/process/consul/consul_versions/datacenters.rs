@@ -45,7 +45,7 @@ fn tokens_stay_in_1_7() {
 }
 
 #[test]
-fn an_edit_of_other_rules_keeps_the_cached_answers_of_a_lost_datacenter() {
+fn only_a_loss_of_permissions_drops_the_cached_answers_of_a_lost_datacenter() {
     let authority = Authority::new();
     let start = |name, config| Node::start(Curule, &authority, name, &config).unwrap();
     let primary = start("dc1-server", json!({}));
@@ -60,10 +60,14 @@ fn an_edit_of_other_rules_keeps_the_cached_answers_of_a_lost_datacenter() {
     wait_within(PATIENCE, "the answer is cached", || status(lookup) == 200);
 
     secondary.agent.crash();
-    let edited = policy(r#" agent_prefix "" { policy = "read" }"#);
-    primary.write(&format!("PUT /v1/acl/policy/{}", id.as_str().unwrap()), edited);
-    wait_within(PATIENCE, "the client knows the new rule", || status("GET /v1/agent/self") == 200);
+    let edit = |more| primary.write(&format!("PUT /v1/acl/policy/{}", id.as_str().unwrap()), policy(more));
+    edit(r#" agent_prefix "" { policy = "read" } service "more" { policy = "read" }"#);
+    wait_within(PATIENCE, "the client knows the new rules", || status("GET /v1/agent/self") == 200);
     assert_eq!(status(lookup), 200);
+
+    edit(r#" node_prefix "" { policy = "deny" }"#);
+    wait_within(PATIENCE, "the client knows the denial", || status("GET /v1/agent/self") == 403);
+    assert_eq!(status(lookup), 500);
 }
 
 pub(super) fn check(primary: Program, secondary: Program) {
