@@ -5,7 +5,7 @@
 //! Invariants: one call runs at a time. An edit that takes nothing away costs no answer. An answer from before a
 //! possible loss stays only until its turn.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,6 +28,8 @@ const INTERVAL_MIN: Duration = Duration::from_secs(1);
 pub(crate) struct Review {
     /// Unset while there is nothing to review.
     round_began: Option<Duration>,
+    /// A question of each token that the agent was started with.
+    own: BTreeMap<Digest, Arc<Question>>,
     /// A question of each token that this round has not read yet. The next one is last.
     tokens: Vec<Arc<Question>>,
     reading: Option<Serial>,
@@ -46,6 +48,11 @@ impl Answers {
             self.review.round_began = Some(self.now.time);
             self.plan_next_token();
         }
+    }
+
+    pub(crate) fn note_own_token(&mut self, question: Arc<Question>) {
+        self.review.own.insert(question.token, question);
+        self.plan_review();
     }
 
     fn plan_next_token(&mut self) {
@@ -77,7 +84,8 @@ impl Answers {
     /// The token that was used last comes first. One that only another datacenter knows has no answers for an outage.
     fn begin_round(&mut self) {
         let mut seen = BTreeSet::new();
-        let questions = self.saved_entries().filter_map(|(_, entry)| entry.question.as_ref());
+        let own = &self.review.own;
+        let questions = self.saved_entries().filter_map(|(_, entry)| entry.question.as_ref().or(own.get(&entry.token)));
 
         let mut is_next = |token: Digest| seen.insert(token) && self.tokens.expiry(&token).is_some();
         self.review.tokens = questions.filter(|question| is_next(question.token)).cloned().collect();

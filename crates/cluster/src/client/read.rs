@@ -150,6 +150,13 @@ impl ClientAnswers {
         })
     }
 
+    /// The file has no secrets. This tells whose answers some of the loaded ones are.
+    pub fn note_own_token(self: &Arc<Self>, may: &Arc<dyn Authorizer>) {
+        if let Some(question) = instances_question(ServiceQuery::default(), may, Caller::Agent, false, Sharing::None) {
+            self.handle(Input::OwnToken(Arc::new(question)));
+        }
+    }
+
     fn begin(self: &Arc<Self>, read: answers::Read) -> (ReadId, oneshot::Receiver<Result<Answer, Refusal>>) {
         let (sender, result) = oneshot::channel();
         let mut locked = self.locked.lock();
@@ -221,13 +228,22 @@ fn question_of(
 /// `None` for a question of another datacenter: the agent never corrects or saves its answers.
 fn lookup(question: &Question, query: ServiceQuery) -> Option<Question> {
     let Context { may, caller, is_prompt, datacenter: None, .. } = Context::of(question) else { return None };
+    instances_question(query, may, *caller, *is_prompt, question.sharing)
+}
 
+fn instances_question(
+    query: ServiceQuery,
+    may: &Arc<dyn Authorizer>,
+    caller: Caller,
+    is_prompt: bool,
+    sharing: Sharing,
+) -> Option<Question> {
     let instances = HealthServiceNodes(query);
     let query = instances.boxed();
     let args = query.encode().ok()?.into();
-    let context =
-        Context { query, args, may: Arc::clone(may), caller: *caller, is_prompt: *is_prompt, datacenter: None };
-    context.into_question(Some(&instances), question.sharing).ok()
+
+    let context = Context { query, args, may: Arc::clone(may), caller, is_prompt, datacenter: None };
+    context.into_question(Some(&instances), sharing).ok()
 }
 
 fn error_of(refusal: Refusal) -> Error {

@@ -58,6 +58,7 @@ impl Agent {
             Ok(saved) => {
                 *self.shared.answers_file.confirmed_at.lock() = saved.confirmed_at();
                 answers.handle(Input::Loaded(saved));
+                self.lookup_tokens().for_each(|may| answers.note_own_token(&may));
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => tracing::warn!(target: "agent.offline", path = shown, %error, "ignoring the saved answers"),

@@ -7,8 +7,10 @@ mod peers;
 mod reports;
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
+use acl::Authorizer;
 use cluster::{CacheControl, Leeway, Read};
 use futures_util::{StreamExt as _, stream};
 use server::{ReadMode, ReadOptions};
@@ -67,13 +69,18 @@ impl Agent {
         }
     }
 
-    /// Reads a service with the tokens of DNS and of requests without one. Returns whether the servers have answered.
+    /// The tokens of DNS and of requests without one.
+    fn lookup_tokens(&self) -> impl Iterator<Item = Arc<dyn Authorizer>> {
+        [self.dns_authorizer()].into_iter().chain(self.acting_with("").ok())
+    }
+
+    /// Reads a service with each of those tokens. Returns whether the servers have answered.
     async fn keep_service(&self, name: String) -> bool {
         let query = HealthServiceNodes(ServiceQuery { service_name: name.to_lowercase(), ..ServiceQuery::default() });
         let (options, control) =
             (ReadOptions { mode: ReadMode::Stale, ..ReadOptions::default() }, CacheControl::default());
         let mut is_answered = true;
-        for may in [self.dns_authorizer()].into_iter().chain(self.acting_with("").ok()) {
+        for may in self.lookup_tokens() {
             let read = Read { query: &query, options: &options, may: &may, key: None };
             let found = self.cluster().read_for_client(&read, Leeway::with_cache(Some(&control))).await;
             is_answered &= matches!(found, Ok(_) | Err(cluster::Error::Refused(_)));

@@ -582,18 +582,26 @@ fn what_a_server_has_taken_away_does_not_come_back_in_another_form() {
     }
 }
 
-#[test]
-fn saved_answers_follow_their_tokens_without_a_lookup() {
+/// Also returns the ACL configuration. "web" runs on the nodes "x" and "y".
+fn server_with_two_guarded_instances() -> (String, Vec<Node>) {
     let acl = format!(
         r#"acl {{ enabled = true default_policy = "deny" token_ttl = "1s" tokens {{ agent = "{ROOT}" initial_management = "{ROOT}" agent_recovery = "{RECOVERY}" }} }}"#
     );
     let servers = lone_server(&acl);
-    let server = &servers[0].1;
-    let put = |path: &str, body: Value| server.put_json(path, &body).header("X-Consul-Token", ROOT).status(200).json();
+
     for (node, address) in [("x", "10.0.0.1"), ("y", "10.0.0.2")] {
         let service = json!({"Service": "web", "Address": address});
-        put("/v1/catalog/register", json!({"Node": node, "Address": address, "Service": service}));
+        let body = json!({"Node": node, "Address": address, "Service": service});
+        servers[0].1.put_json("/v1/catalog/register", &body).header("X-Consul-Token", ROOT).status(200);
     }
+    (acl, servers)
+}
+
+#[test]
+fn saved_answers_follow_their_tokens_without_a_lookup() {
+    let (acl, servers) = server_with_two_guarded_instances();
+    let server = &servers[0].1;
+    let put = |path: &str, body: Value| server.put_json(path, &body).header("X-Consul-Token", ROOT).status(200).json();
 
     let policy = |name: &str, nodes: &str| {
         let rules = format!(r#"service "web" {{ policy = "read" }} node_prefix "{nodes}" {{ policy = "read" }}"#);
@@ -633,6 +641,31 @@ fn saved_answers_follow_their_tokens_without_a_lookup() {
     agent.crash();
     let agent = home.start_alone();
     assert_eq!(secrets.map(|secret| ask(&agent, secret)), expected);
+}
+
+#[test]
+fn a_restarted_agent_rereads_its_own_token_without_a_lookup() {
+    let (acl, servers) = server_with_two_guarded_instances();
+    let server = &servers[0].1;
+    let put = |path: &str, body: Value| server.put_json(path, &body).header("X-Consul-Token", ROOT).status(200).json();
+
+    let allow_nodes = |prefix: &str| {
+        let rules = format!(r#"service "web" {{ policy = "read" }} node_prefix "{prefix}" {{ policy = "read" }}"#);
+        let policy = put("/v1/acl/policy", json!({"Name": format!("nodes{prefix}"), "Rules": rules}));
+        put(&format!("/v1/acl/token/{}", state::acl::ANONYMOUS_ID), json!({"Policies": [{"ID": policy["ID"]}]}));
+    };
+    allow_nodes("");
+    let (home, agent) = client("c1", &acl, &servers);
+    wait_until("both are found", || by_dns(&agent, "web.service.consul") == "12");
+    await_saved(&home, 1);
+
+    agent.crash();
+    allow_nodes("x");
+    let agent = home.start();
+    wait_until("the saved answer is narrower", || count_saved(&home, b"10.0.0.2") == 0);
+
+    let _homes = kill(servers);
+    assert_eq!(by_dns(&agent, "web.service.consul"), "1");
 }
 
 #[test]
