@@ -1,6 +1,6 @@
 //! `?cached`, and DNS with `dns_config.use_cache` (Consul documentation, "Agent Caching").
 //!
-//! Invariants: a cached answer goes only to its token, and only while that has lost no permission. A query that the
+//! Invariants: a cached answer goes only to its token, and only until the token loses a permission. A query that the
 //! servers refuse leaves the cache at once. No reply of the servers makes the refreshing spin.
 
 use std::collections::BTreeSet;

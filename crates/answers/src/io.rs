@@ -68,7 +68,7 @@ pub enum Input {
     Corrected(Box<View>),
     /// It must come before the first read.
     Loaded(Box<Saved>),
-    /// Any question with a token of the agent's own. With it, that token's loaded answers are reviewed without a read.
+    /// Any lookup with a token of the agent's own. With it, that token's loaded answers are reviewed without a read.
     OwnToken(Arc<Question>),
     /// The size of the file, or `None` if it could not be written.
     Saved(Option<usize>),

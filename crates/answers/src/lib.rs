@@ -135,7 +135,7 @@ impl Answers {
             Input::Reports(reports) => self.observe(|sightings| sightings.note_reports(reports)),
             Input::Corrected(view) => self.take_view(view),
             Input::Loaded(saved) => self.load(*saved),
-            Input::OwnToken(question) => self.note_own_token(question),
+            Input::OwnToken(question) => self.note_secret(&question),
             Input::Saved(bytes) => self.note_saved(bytes),
             Input::ChangesSaved(bytes) => self.note_changes_saved(bytes),
             Input::Tick => self.run_timers(),

@@ -68,6 +68,8 @@ impl Read {
 
 impl Answers {
     pub(crate) fn add_reader(&mut self, id: ReadId, read: Read) {
+        self.note_secret(&read.question);
+
         let reader = Reader {
             id,
             deadline: self.now.time + if read.min_index.is_zero() { Duration::ZERO } else { read.wait },

@@ -28,8 +28,8 @@ const INTERVAL_MIN: Duration = Duration::from_secs(1);
 pub(crate) struct Review {
     /// Unset while there is nothing to review.
     round_began: Option<Duration>,
-    /// A question of each token that the agent was started with.
-    own: BTreeMap<Digest, Arc<Question>>,
+    /// The tokens of the loaded answers. The file has no secrets, so each waits for a question that has its secret.
+    loaded: BTreeMap<Digest, Option<Arc<Question>>>,
     /// A question of each token that this round has not read yet. The next one is last.
     tokens: Vec<Arc<Question>>,
     reading: Option<Serial>,
@@ -50,9 +50,19 @@ impl Answers {
         }
     }
 
-    pub(crate) fn note_own_token(&mut self, question: Arc<Question>) {
-        self.review.own.insert(question.token, question);
-        self.plan_review();
+    pub(crate) fn await_secret(&mut self, token: Digest) {
+        if self.settings.review_interval.is_some() {
+            self.review.loaded.insert(token, None);
+        }
+    }
+
+    pub(crate) fn note_secret(&mut self, question: &Arc<Question>) {
+        if question.shape.is_discovery()
+            && let Some(first @ None) = self.review.loaded.get_mut(&question.token)
+        {
+            *first = Some(Arc::clone(question));
+            self.plan_review();
+        }
     }
 
     fn plan_next_token(&mut self) {
@@ -83,9 +93,14 @@ impl Answers {
 
     /// The token that was used last comes first. One that only another datacenter knows has no answers for an outage.
     fn begin_round(&mut self) {
+        let unasked = self.saved_entries().filter(|(_, entry)| entry.question.is_none());
+        let unasked: BTreeSet<Digest> = unasked.map(|(_, entry)| entry.token).collect();
+        self.review.loaded.retain(|token, _| unasked.contains(token));
+
         let mut seen = BTreeSet::new();
-        let own = &self.review.own;
-        let questions = self.saved_entries().filter_map(|(_, entry)| entry.question.as_ref().or(own.get(&entry.token)));
+        let first = |token| self.review.loaded.get(token)?.as_ref();
+        let questions =
+            self.saved_entries().filter_map(|(_, entry)| entry.question.as_ref().or_else(|| first(&entry.token)));
 
         let mut is_next = |token: Digest| seen.insert(token) && self.tokens.expiry(&token).is_some();
         self.review.tokens = questions.filter(|question| is_next(question.token)).cloned().collect();
@@ -118,7 +133,7 @@ impl Answers {
         self.review.new_rules = Some((token, rules));
     }
 
-    /// An answer that was loaded, and not asked for since, has no question. The file has only the lookups of instances.
+    /// An answer that was loaded, and not asked for since, has no question. Only a lookup of instances can be rebuilt.
     fn question_of(&self, key: &Digest) -> Option<Arc<Question>> {
         let entry = self.store.peek(key)?;
         let rebuilt = || {

@@ -195,6 +195,7 @@ impl Answers {
 
         let form = query.map(|query| Box::new(Form::new(Arc::clone(query), &token)));
         self.tokens.set(token, row.expires, row.rules);
+        self.await_secret(token);
         self.store.open(key, token, 0);
         self.store.change(key, |entry| {
             *entry = Entry { class: Class::Lasting, kept, form, token, shown: row.shown, ..Entry::default() }

@@ -116,6 +116,16 @@ fn loaded_answers_go_only_if_their_token_may_have_lost_something() {
 }
 
 #[test]
+fn loaded_answers_are_reviewed_after_a_lookup_that_finds_nothing() {
+    let mut rig = Rig { size: 0, ..Rig::reviewing(1).restarted(&["other"]) };
+    rig.ask(read("new", 0));
+    assert_eq!(rig.recalled(), [5; 3]);
+
+    rig.pass(INTERVAL_MS);
+    assert_eq!(rig.recalled(), [0; 3]);
+}
+
+#[test]
 fn a_loaded_lookup_of_instances_is_read_again_with_the_token_of_another() {
     let lookup = |filter| Read { question: Arc::new(question(filter)), ..read("", 0) };
     let mut saved = Rig::reviewing(0);

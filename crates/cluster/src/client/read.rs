@@ -150,7 +150,7 @@ impl ClientAnswers {
         })
     }
 
-    /// The file has no secrets. This tells whose answers some of the loaded ones are.
+    /// Call it after loading the answers. It lets the agent reread this token before a lookup uses it.
     pub fn note_own_token(self: &Arc<Self>, may: &Arc<dyn Authorizer>) {
         if let Some(question) = instances_question(ServiceQuery::default(), may, Caller::Agent, false, Sharing::None) {
             self.handle(Input::OwnToken(Arc::new(question)));
