@@ -101,8 +101,10 @@ pub enum Error {
     NotLeader,
     /// Leadership was lost after the proposal was made, and its result has not come in time. The entry may or may not be applied.
     Lost,
-    /// Another membership change is in progress, or the change is invalid.
+    /// The change is invalid.
     NoChange(String),
+    /// Raft takes one membership change at a time, and an earlier one is not applied yet. Nothing was proposed.
+    ChangePending,
     /// The store is full and nothing was written. Reads still work, and writes resume once space is freed.
     Full(String),
     /// The store returns errors. The replica opens it again until that works.
@@ -119,6 +121,7 @@ impl std::fmt::Display for Error {
             | Error::Failing(text)
             | Error::Fatal(text)
             | Error::NoChange(text) => f.write_str(text),
+            Error::ChangePending => f.write_str("another change of the configuration is under way"),
             Error::NotLeader => f.write_str("node is not the leader"),
             Error::Lost => f.write_str("leadership lost while committing log"),
         }

@@ -65,7 +65,7 @@ impl Replica {
         }
         // Raft would silently replace this change with an empty entry.
         if self.node.raft.has_pending_conf() {
-            return Err(Error::NoChange("another change of the configuration is under way".to_owned()));
+            return Err(Error::ChangePending);
         }
         self.node.propose_conf_change(Vec::new(), change.to_raft()).map_err(|_| Error::NotLeader)?;
         let index = self.node.raft.raft_log.last_index();

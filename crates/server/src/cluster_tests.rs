@@ -253,6 +253,17 @@ async fn a_server_that_comes_late_is_sent_a_snapshot_and_stays_after_a_restart()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn overlapping_membership_changes_take_turns() {
+    let servers = founded(5).await;
+    let leading = &servers[leader(&servers).await];
+    let others: Vec<_> = servers.iter().filter(|running| running.id != leading.id).collect();
+
+    let remove = |at: usize| leading.server.remove_peer(&others[at].id);
+    assert_eq!(tokio::join!(remove(0), remove(1), remove(2)), (Ok(()), Ok(()), Ok(())));
+    assert_eq!(leading.server.raft_configuration().len(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn handshake_from_another_cluster_is_rejected() {
     use tokio::io::AsyncWriteExt;
     let servers = founded(1).await;

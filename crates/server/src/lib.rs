@@ -103,6 +103,8 @@ const RAFT_PROTOCOL: &str = "3";
 const WRITE_WAIT: Duration = Duration::from_secs(30);
 /// How often a waiting request checks whether the replica's thread is blocked.
 const BLOCKED_CHECK: Duration = Duration::from_secs(1);
+/// How often a membership change checks whether the one before it has been applied.
+const CHANGE_RETRY: Duration = Duration::from_millis(20);
 
 /// Server configuration.
 #[derive(Debug, Clone)]
@@ -744,10 +746,19 @@ impl Server {
         self.change(Change::Dismiss(id.to_owned())).await
     }
 
+    /// Changes the Raft configuration. If autopilot or another caller is changing it, this waits for its turn.
     async fn change(&self, change: Change) -> Result<(), Error> {
-        let (answer, done) = oneshot::channel();
-        self.inbox.send(Request::Change { change, answer })?;
-        self.await_answer(done).await?
+        let deadline = Instant::now() + WRITE_WAIT;
+
+        while Instant::now() < deadline {
+            let (answer, done) = oneshot::channel();
+            self.inbox.send(Request::Change { change: change.clone(), answer })?;
+            match self.await_answer(done).await? {
+                Err(Error::Busy) => tokio::time::sleep(CHANGE_RETRY).await,
+                result => return result,
+            }
+        }
+        Err(state::Error::failed(replica::Error::ChangePending.to_string()).into())
     }
 
     /// Starts transferring leadership to the voter with this node id, or to the most up-to-date one.

@@ -701,6 +701,7 @@ pub(crate) fn failed(error: replica::Error) -> Error {
         replica::Error::NotLeader => Error::NoLeader,
         replica::Error::Lost => Error::LeadershipLost,
         replica::Error::NoChange(reason) => Error::Refused(state::Error::failed(reason)),
+        replica::Error::ChangePending => Error::Busy,
         replica::Error::Full(reason) => Error::StorageFull(reason),
         replica::Error::Failing(reason) | replica::Error::Fatal(reason) => Error::StorageBroken(reason),
     }

@@ -216,8 +216,7 @@ fn a_change_that_cannot_be_made_yet_is_tried_again() {
     let mut tasks = Tasks::new(&scene.state, scene.now);
     let (mut actions, _) = tasks.due(&scene.look());
     let action = actions.pop().unwrap();
-    let busy = Error::NoChange("another change of the configuration is under way".to_owned());
-    assert_eq!(tasks.note_refused(action, &busy, scene.now), None);
+    assert_eq!(tasks.note_refused(action, &Error::ChangePending, scene.now), None);
     scene.now = at(1);
     assert_eq!(tasks.due(&scene.look()).0.len(), 1);
     let report: Report = tasks.report(&scene.look());
