@@ -10,7 +10,7 @@ use crate::features::ca::{Ca, CaSettings};
 use crate::features::coordinates::{CoordinateBatches, Coordinates};
 use crate::features::deregistration::Orders;
 use crate::features::external::External;
-use crate::features::member::Joins;
+use crate::features::member::{Joins, Removals};
 use crate::features::migration::{Migration, require_consul_support};
 use crate::features::mirror::{Mirror, Mirrors, refuse_mirrored};
 use crate::features::peering::{PeeringSettings, Peerings};
@@ -51,6 +51,7 @@ pub struct Features {
     pub mirrors: Arc<Mirrors>,
     pub orders: Arc<Orders>,
     pub peerings: Arc<Peerings>,
+    pub removals: Arc<Removals>,
     pub replicator: Arc<Replicator>,
     pub unsynced: Unsynced,
     pub(super) feeds: Arc<Feeds>,
@@ -79,6 +80,7 @@ impl Features {
             mirrors: Arc::new(Mirrors::new(server.clone(), settings.mirrors)),
             orders: Arc::new(Orders::new(server.clone())),
             peerings: Arc::new(Peerings::new(server.clone(), Arc::clone(&ca), settings.peering)),
+            removals: Arc::new(Removals::new(server.clone())),
             replicator: Arc::new(Replicator::new(server.clone(), Arc::clone(&auth_methods))),
             unsynced: Unsynced::new(server.clone()),
             feeds: Arc::default(),
@@ -113,5 +115,6 @@ parts! {
     mirrors: Arc<Mirrors>,
     orders: Arc<Orders>,
     peerings: Arc<Peerings>,
+    removals: Arc<Removals>,
     replicator: Arc<Replicator>
 }

@@ -1,7 +1,7 @@
 //! Expels a host or a group, or retires a host.
 //!
 //! Invariants: a server leaves Raft's configuration before the new keys enter the log, so it never receives them. The
-//! healthy voters that remain are a majority.
+//! healthy voters that remain are a majority. The leader runs one removal at a time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use server::leader::ServerReport;
 use state::member::{Expulsion, Member, MemberCommand, NewKeys, Obstacle};
 use state::{Level, State};
+use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 use wire::rpc::Empty;
 
@@ -68,36 +69,54 @@ enum Removal {
     Retirement,
 }
 
+/// A server's part in expulsions and retirements.
+pub struct Removals {
+    server: LocalServer,
+    /// After a change of leader, two copies of one request can arrive. The second waits here, and finds the work done.
+    turn: Mutex<()>,
+}
+
+impl Removals {
+    pub(crate) fn new(server: LocalServer) -> Self {
+        Removals { server, turn: Mutex::default() }
+    }
+
+    async fn run(&self, request: Expel, removal: Removal) -> Result<Expelled, Error> {
+        let _turn = self.turn.lock().await;
+        request.remove(&self.server, removal).await
+    }
+}
+
 impl Endpoint for Retire {
     const SPEC: MethodSpec = MethodSpec { level: Level::TIMELINE, ..method("Cluster.Retire").repeatable() };
-    type Part = LocalServer;
+    type Part = Arc<Removals>;
     type Answer = Expelled;
 
     fn object(&self) -> Option<Object> {
         Some(Object::delete("member", &self.node))
     }
 
-    async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Expelled, Error> {
+    async fn run(self, removals: &Arc<Removals>, may: &Arc<dyn Authorizer>) -> Result<Expelled, Error> {
         MemberCommand::authorize(&**may)?;
-        server.state().require_authority()?;
-        server.require_level(Level::TIMELINE).await?;
-        Expel { node: self.node, ..Expel::default() }.remove(server, Removal::Retirement).await
+        removals.server.state().require_authority()?;
+        removals.server.require_level(Level::TIMELINE).await?;
+        removals.run(Expel { node: self.node, ..Expel::default() }, Removal::Retirement).await
     }
 }
 
 impl Endpoint for Expel {
     const SPEC: MethodSpec = method("Cluster.Expel").repeatable();
-    type Part = LocalServer;
+    type Part = Arc<Removals>;
     type Answer = Expelled;
 
     fn object(&self) -> Option<Object> {
         Some(Object::delete("member", either(&self.node, &self.group)))
     }
 
-    async fn run(self, server: &LocalServer, may: &Arc<dyn Authorizer>) -> Result<Expelled, Error> {
+    async fn run(self, removals: &Arc<Removals>, may: &Arc<dyn Authorizer>) -> Result<Expelled, Error> {
         MemberCommand::authorize(&**may)?;
-        server.require_level(Level::MEMBERS).await?;
-        self.remove(server, Removal::Expulsion).await
+        removals.server.require_level(Level::MEMBERS).await?;
+        removals.run(self, Removal::Expulsion).await
     }
 }
 
@@ -273,5 +292,10 @@ async fn remove_vote(server: &LocalServer, member: &Member) -> Result<(), Error>
         server.transfer_leadership(None).await?;
         return Err(Error::NoLeader);
     }
-    Ok(server.remove_peer(&own.id).await?)
+
+    match server.remove_peer(&own.id).await {
+        // Autopilot or `remove-peer` came first.
+        Err(server::Error::Refused(_)) if !is_in_raft(server, std::slice::from_ref(member)) => Ok(()),
+        removed => Ok(removed?),
+    }
 }

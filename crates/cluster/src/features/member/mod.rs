@@ -18,7 +18,7 @@ use state::{Command, Level, State};
 
 pub(crate) use self::duties::maintain_members;
 pub use self::enroll::{Enroll, Enrolled, Joins, Voucher};
-pub use self::expel::{Expel, Expelled, Retire};
+pub use self::expel::{Expel, Expelled, Removals, Retire};
 pub use self::orders::{ClusterStatus, Invite, Invited, Permit, Permitted, Revoke, Rotate};
 use super::ca::generate_key;
 pub use crate::tokens::endpoint::new_token_ids;

@@ -1,5 +1,6 @@
 //! Managed clusters: `cluster init`, `invite`, `join`, `expel` and `rotate`.
 
+mod overlaps;
 mod recovery;
 mod routine;
 
