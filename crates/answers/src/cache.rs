@@ -40,7 +40,7 @@ const GAIN_WAIT: Duration = Duration::from_secs(1);
 pub struct Caching {
     /// Names the cached entry. Compat: each `?filter=` has its own.
     pub key: Digest,
-    /// If they are unknown, the read asks a server.
+    /// The token's current permissions. If they are unknown, the read skips the cache and asks a server.
     pub rights: Option<Rights>,
     pub refresh: Refresh,
 }
@@ -88,7 +88,7 @@ struct Subscription {
     read_at: Duration,
     /// Since when the answer may be out of date.
     aging_since: Option<Duration>,
-    /// Set from a gain of permissions until the next answer. Readers wait for that answer until this time.
+    /// After the token gains a permission, readers wait for a new answer until this time. That answer clears the field.
     awaited_until: Option<Duration>,
     progress: Progress,
 }

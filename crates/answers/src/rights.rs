@@ -9,9 +9,9 @@ use crate::Found;
 /// What the agent knows about a token's permissions.
 #[derive(Debug, Clone, Default)]
 pub struct Rights {
-    /// It rises with each change.
+    /// A counter that rises whenever the token's permissions change.
     pub version: u64,
-    /// Set if the query depends on these rules only.
+    /// The token's rules for service discovery. `None` if the query also depends on other rules.
     pub discovery: Option<Arc<DiscoveryRules>>,
 }
 
