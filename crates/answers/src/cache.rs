@@ -285,6 +285,7 @@ impl Answers {
     }
 
     pub(crate) fn take_refresh(&mut self, key: Digest, result: Result<Found, Failure>) {
+        let is_contradicted = result.as_ref().is_ok_and(|found| self.contradicts_saved(&key, found));
         let Some(Subscription { caching, progress, .. }) = self.cache.all.peek_mut(&key) else { return };
         let waited_for = std::mem::take(&mut progress.index);
         progress.setbacks = progress.setbacks.saturating_add(1);
@@ -299,8 +300,9 @@ impl Answers {
             if is_doubtful && matches!(caching.refresh, Refresh::Forward) {
                 return self.refresh_cached(key);
             }
-            // After a restore, the next call must not block.
-            progress.index = if is_behind { Index(0) } else { meta.index };
+            // After a restore, the next call must not block. A call that does not block also settles a contradiction.
+            let asks_at_once = is_behind || is_contradicted && !waited_for.is_zero();
+            progress.index = if asks_at_once { Index(0) } else { meta.index };
         }
 
         let pause =
@@ -312,6 +314,17 @@ impl Answers {
             }
             _ => self.refresh_cached(key),
         }
+    }
+
+    /// Whether the answer for an outage has the same index as this one, but other content. An edit of the token causes
+    /// that. The agent cannot tell when the server read the answer to a blocking call, so it has kept the smaller one.
+    fn contradicts_saved(&self, key: &Digest, found: &Found) -> bool {
+        let question = self.cache.all.peek(key).map(|own| &own.question).filter(|own| own.shape.is_discovery());
+        let saved = question.and_then(|question| self.store.peek(&question.key)?.kept.as_ref());
+
+        saved.is_some_and(|Kept { found: saved, .. }| {
+            saved.meta.index == found.meta.index && saved.response.body.digest != found.response.body.digest
+        })
     }
 
     /// Takes what a reader has fetched for an entry that is not followed.

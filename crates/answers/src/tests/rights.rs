@@ -2,7 +2,7 @@
 
 use state::Index;
 
-use super::{Rig, cached, failure, rules_for};
+use super::{Rig, cached, failure, read, rules_for};
 use crate::{CacheControl, Caching, Cause, Read, Refresh, Rights};
 
 /// A cached read whose token may read these services.
@@ -89,4 +89,25 @@ fn a_watcher_from_before_a_gain_keeps_waiting_while_the_calls_fail() {
     rig.pass(1000);
     rig.reply(|_| true, None);
     assert_eq!(rig.indexes(), [6]);
+}
+
+#[test]
+fn an_edit_that_ends_a_refresh_also_changes_the_answer_for_an_outage() {
+    for (old_size, new_size, is_read_between) in [(0, 10, false), (10, 20, false), (10, 20, true), (20, 10, false)] {
+        let mut rig = Rig::new(1 << 20, old_size);
+        rig.ask(cached("web", 1));
+        rig.pass(2000);
+        if is_read_between {
+            rig.ask(read("web", 0));
+        }
+
+        // The index stays the same.
+        rig.size = new_size;
+        rig.reply(|_| true, None);
+        rig.reply(|call| call.min_index.is_zero(), None);
+
+        let saved = rig.answers.recall(&read("web", 0)).map(|basis| basis.answer.found.response.body.bytes.len());
+        assert_eq!(saved, Some(new_size), "{old_size} {is_read_between}");
+        assert_eq!(Vec::from_iter(rig.calls.iter().map(|call| call.min_index)), [Index(5)]);
+    }
 }
