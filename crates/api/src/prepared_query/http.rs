@@ -167,8 +167,8 @@ async fn execute(api: &Api, req: &Request, caller: &Caller, name: &str) -> Resul
     let found = cluster.execute(&query, &options.read, &caller.may, options.leeway(req)).await;
     let Cached { answer: mut found, age } = found.map_err(|error| {
         let failure = failed(req, error.into());
-        // Compat: with `?cached`, a missing query is reported as a cache error.
-        if options.cached.is_some() {
+        // Compat: with `?cached`, a missing query is reported as a cache error. A refused token still gets 403.
+        if options.cached.is_some() && failure.status != StatusCode::FORBIDDEN {
             Failure { status: StatusCode::INTERNAL_SERVER_ERROR, ..failure }
         } else {
             failure

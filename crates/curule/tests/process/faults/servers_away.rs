@@ -372,4 +372,7 @@ fn change_permissions_of_cached_reads(ttl: &str) {
     for path in paths {
         wait_until("the token is gone", || ask(path, &secret).code == 403);
     }
+
+    server.post("/v1/query", json!({"Name": "web", "Service": {"Service": "web"}}).to_string()).status(200);
+    assert_eq!(ask("/v1/query/web/execute?cached", &secret).code, 403);
 }
