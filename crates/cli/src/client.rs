@@ -24,7 +24,7 @@ use net::http_client::{Proxies, Proxy, Url};
 use net::{dial, tls};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
-use state::member::{CLI_USER_AGENT, OWNER_HEADER};
+use state::member::{CLI_USER_AGENT, EXCLUDED_HEADER, OWNER_HEADER};
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
 use tokio::sync::Mutex;
 
@@ -389,6 +389,8 @@ pub enum Failure {
     Status {
         code: u16,
         body: String,
+        /// The cluster no longer serves the agent's host.
+        is_excluded: bool,
     },
     /// The response is invalid.
     Answer(String),
@@ -413,7 +415,7 @@ impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Failure::Transport(text) | Failure::Untrusted(text) | Failure::Answer(text) => f.write_str(text),
-            Failure::Status { code, body } => write!(f, "Unexpected response code: {code} ({body})"),
+            Failure::Status { code, body, .. } => write!(f, "Unexpected response code: {code} ({body})"),
         }
     }
 }
@@ -565,10 +567,11 @@ impl Client {
                     redirects += 1;
                     continue;
                 }
+                let is_excluded = response.headers().contains_key(EXCLUDED_HEADER);
                 let body = Limited::new(response.into_body(), ERROR_BYTES_MAX).collect().await;
                 let body =
                     body.map(|body| String::from_utf8_lossy(&body.to_bytes()).trim().to_owned()).unwrap_or_default();
-                return Err(Failure::Status { code: status.as_u16(), body });
+                return Err(Failure::Status { code: status.as_u16(), body, is_excluded });
             }
         })
     }

@@ -237,8 +237,8 @@ fn the_path_of_a_reverse_proxy_is_kept() {
 #[test]
 fn transient_and_permanent_errors_are_distinguished() {
     assert!(Failure::Transport("EOF".to_owned()).is_passing());
-    assert!(Failure::Status { code: 500, body: String::new() }.is_passing());
-    assert!(!Failure::Status { code: 403, body: String::new() }.is_passing());
+    assert!(Failure::Status { code: 500, body: String::new(), is_excluded: false }.is_passing());
+    assert!(!Failure::Status { code: 403, body: String::new(), is_excluded: false }.is_passing());
     assert!(!Failure::Answer("?".to_owned()).is_passing());
 }
 

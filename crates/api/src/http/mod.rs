@@ -42,7 +42,7 @@ use cluster::rpc::audit::Protocol;
 use futures_util::future::BoxFuture;
 use http::header::{self, HeaderName, HeaderValue};
 use http::{Method, StatusCode};
-use state::member::CLI_USER_AGENT;
+use state::member::{CLI_USER_AGENT, EXCLUDED_HEADER};
 
 pub use self::encode::{Contents, Wire, finish, indented};
 pub use self::facts::{Facts, Load};
@@ -265,8 +265,9 @@ async fn dispatch(api: &Api, route: &Route, req: &mut Request) -> Result<Reply, 
 /// To a host that is expelled or left out, the whole cluster seems to be down, and its own tokens are unknown.
 fn explained(api: &Api, failure: Failure) -> Failure {
     let may_mislead = failure.status == StatusCode::INTERNAL_SERVER_ERROR || failure.is_unknown_token;
-    let exclusion = may_mislead.then(|| api.agent.exclusion()).flatten();
-    exclusion.map_or(failure, |refusal| Failure::internal(refusal.to_string()))
+    let Some(refusal) = may_mislead.then(|| api.agent.exclusion()).flatten() else { return failure };
+
+    Failure::internal(refusal.to_string()).with_header(HeaderName::from_static(EXCLUDED_HEADER), "true")
 }
 
 async fn authorize_and_handle(api: &Api, route: &Route, req: &mut Request) -> Result<Reply, Failure> {

@@ -5,7 +5,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::post;
-use super::status::{WAIT, await_rotation, fetch};
+use super::status::{WAIT, await_rotation, fetch, say_agent_is_out};
 use crate::client::CLIENT;
 use crate::{Command, Exit, Invocation};
 
@@ -120,12 +120,5 @@ fn retire(invocation: &mut Invocation<'_>) -> Exit {
 
 fn conclude(invocation: &mut Invocation<'_>, own_agent: bool) -> Exit {
     invocation.io.say("");
-    if own_agent {
-        let name = &invocation.program.name;
-        invocation
-            .io
-            .say(format_args!("This agent is out. Stop it, and run this on another host: {name} cluster status"));
-        return Ok(0);
-    }
-    await_rotation(invocation)
+    if own_agent { say_agent_is_out(invocation) } else { await_rotation(invocation) }
 }

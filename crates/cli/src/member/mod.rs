@@ -41,10 +41,13 @@ pub(crate) const COMMANDS: &[Command] = &[
 
 /// Like [`Invocation::ask_json`], with the exit code [`TRY_AGAIN`] if the agent or the servers cannot answer now.
 fn ask<T: DeserializeOwned>(invocation: &mut Invocation<'_>, request: Request, words: &str) -> Result<T, CommandError> {
-    invocation.attempt(request)?.and_then(|answer| answer.json()).map_err(|failure| {
-        let may_pass = matches!(failure, Failure::Transport(_) | Failure::Status { code: 429 | 500.., .. });
-        CommandError { code: if may_pass { TRY_AGAIN } else { 1 }, ..format!("{words}: {failure}").into() }
-    })
+    invocation.attempt(request)?.and_then(|answer| answer.json()).map_err(|failure| error_of(&failure, words))
+}
+
+fn error_of(failure: &Failure, words: &str) -> CommandError {
+    let may_pass =
+        matches!(failure, Failure::Transport(_) | Failure::Status { code: 429 | 500.., is_excluded: false, .. });
+    CommandError { code: if may_pass { TRY_AGAIN } else { 1 }, ..format!("{words}: {failure}").into() }
 }
 
 fn post<T: DeserializeOwned>(

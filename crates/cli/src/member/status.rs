@@ -6,12 +6,13 @@ use std::time::Instant;
 use go::flags::{Flag, Kind};
 use state::member::{MemberStatus, Status};
 
-use super::{ask, pause, say_json};
-use crate::client::{CLIENT, Request};
+use super::{ask, error_of, pause, say_json};
+use crate::client::{CLIENT, Failure, Request};
 use crate::text::{seconds, table};
 use crate::{Command, CommandError, Exit, FORMAT, Invocation};
 
 const ROUTE: &str = "/v1/operator/cluster";
+const READ_ERROR: &str = "Error reading the members";
 
 pub(super) const WAIT: Flag =
     Flag::new("wait", Kind::Duration, "How long to wait until the running members have the new keys.").or("1m");
@@ -36,7 +37,7 @@ pub(super) const ROTATE: Command = Command {
 };
 
 pub(super) fn fetch(invocation: &mut Invocation<'_>) -> Result<Status, CommandError> {
-    ask(invocation, Request::get(ROUTE), "Error reading the members")
+    ask(invocation, Request::get(ROUTE), READ_ERROR)
 }
 
 fn status(invocation: &mut Invocation<'_>) -> Exit {
@@ -124,6 +125,13 @@ fn rotate(invocation: &mut Invocation<'_>) -> Exit {
     await_rotation(invocation)
 }
 
+/// Ends a command that has succeeded, but whose agent cannot follow the rotation.
+pub(super) fn say_agent_is_out(invocation: &mut Invocation<'_>) -> Exit {
+    let name = &invocation.program.name;
+    invocation.io.say(format_args!("This agent is out. Stop it, and run this on another host: {name} cluster status"));
+    Ok(0)
+}
+
 /// Waits until the old gossip key is out of use, and names the hosts that lack the new keys.
 pub(super) fn await_rotation(invocation: &mut Invocation<'_>) -> Exit {
     let wait = invocation.duration("wait").to_std();
@@ -132,9 +140,12 @@ pub(super) fn await_rotation(invocation: &mut Invocation<'_>) -> Exit {
 
     let status = loop {
         // The leader may change meanwhile.
-        let status = fetch(invocation);
+        let status = invocation.attempt(Request::get(ROUTE))?.and_then(|answer| answer.json());
+        if matches!(status, Err(Failure::Status { is_excluded: true, .. })) {
+            return say_agent_is_out(invocation);
+        }
         if status.as_ref().is_ok_and(is_done) || started.elapsed() >= wait {
-            break status?;
+            break status.map_err(|failure| error_of(&failure, READ_ERROR))?;
         }
         pause(invocation)?;
     };

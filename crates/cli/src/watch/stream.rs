@@ -147,6 +147,7 @@ impl Stream {
             return Err(End::Failed(Failure::Status {
                 code,
                 body: event["Error"].as_str().unwrap_or_default().to_owned(),
+                is_excluded: false,
             }));
         }
         let id = EventId::parse(id).ok_or_else(|| invalid("invalid event ID"))?;

@@ -11,6 +11,9 @@ use crate::State;
 use crate::prepared_query::check_uuid;
 use crate::rules::Rule;
 
+/// An agent sets this header on its errors once it knows that the cluster has expelled, retired or left out its host.
+pub const EXCLUDED_HEADER: &str = "x-curule-excluded";
+
 /// Far more than one gossip pool can hold.
 const MEMBERS_MAX: usize = 50_000;
 const NAME_BYTES_MAX: usize = 128;

@@ -28,7 +28,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-pub use self::admission::{Applicant, Refusal};
+pub use self::admission::{Applicant, EXCLUDED_HEADER, Refusal};
 pub use self::authority::{
     Authority, GossipKeys, NewKeys, NewRoot, SERVER_NAME, is_due, key_digest, key_id, self_signed,
 };

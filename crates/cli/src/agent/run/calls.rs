@@ -66,8 +66,8 @@ pub(super) async fn listing(client: &Client, id: &str) -> Result<Option<Listing>
         Ok(answer) if answer.missing => Ok(None),
         Ok(answer) => answer.json().map(Some),
         // With these codes, the route reports a warning or a failure. A limit or a proxy sends them with another body.
-        Err(Failure::Status { code: code @ (429 | 503), body }) => {
-            serde_json::from_str(&body).map(Some).map_err(|_| Failure::Status { code, body })
+        Err(Failure::Status { code: code @ (429 | 503), body, is_excluded }) => {
+            serde_json::from_str(&body).map(Some).map_err(|_| Failure::Status { code, body, is_excluded })
         }
         Err(failure) => Err(failure),
     }

@@ -1,11 +1,13 @@
 //! Removals of members that overlap each other, or another change of the servers.
 
 use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::process::{Command, Stdio};
 
 use conformance::json;
 use nix::sys::signal::Signal;
 
-use super::{Founder, Host, curule};
+use super::{Founder, Host, await_server, curule};
 
 impl Founder {
     /// The command would also wait for the new gossip key, so this uses the route.
@@ -53,4 +55,33 @@ fn an_expulsion_succeeds_if_remove_peer_comes_first() {
     });
 
     assert_eq!(founder.member(&founder.agent, "s3"), None);
+}
+
+#[test]
+fn a_command_stops_waiting_if_its_own_agent_is_expelled() {
+    let [server, asked, frozen, retired] = ["s1", "c1", "c2", "c3"].map(Host::new);
+    for host in [&server, &asked, &frozen] {
+        host.home.write("etc/slow.hcl", r#"gossip_lan { probe_interval = "1h" }"#);
+    }
+    let founder = Founder::new(server, &[]);
+    for host in [&asked, &frozen, &retired] {
+        host.set_up("join", &[&founder.invite(&[])]).unwrap();
+    }
+
+    // Gossip does not notice that c2 is frozen, so the next key rotation waits for c2.
+    let [c1, c2] = [&asked, &frozen].map(Host::start);
+    await_server(&c1);
+    founder.await_current(&founder.agent, "c2");
+    c2.signal(Signal::SIGSTOP);
+
+    let mut retire = Command::new(env!("CARGO_BIN_EXE_curule"));
+    retire.args(["cluster", "retire", &format!("-http-addr={}", asked.http), "-token", &founder.token, "c3"]);
+    let mut waiting = retire.stdout(Stdio::piped()).spawn().unwrap();
+    let mut said = BufReader::new(waiting.stdout.take().unwrap()).lines().map(Result::unwrap);
+    assert_eq!(said.next().as_deref(), Some("Retired c3."));
+
+    founder.expel("c1");
+    assert!(said.last().unwrap().starts_with("This agent is out"));
+    assert!(waiting.wait().unwrap().success());
+    assert_eq!(retire.output().unwrap().status.code(), Some(1), "trying again does not help");
 }
