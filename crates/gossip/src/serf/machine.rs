@@ -16,6 +16,7 @@ use super::coordinates::Coordinates;
 use super::event::{IncomingQueryId, QueryId};
 use super::events::EVENT_SIZE_MAX;
 use super::key::{KeyAnswer, KeyOperation};
+use super::lamport::LamportTime;
 use super::member::{Member, MemberStatus, TAGS_MAX, Tags, encode_tags};
 use super::message::{DIRECT, Leave, Message};
 use super::pool::{GossipPace, Outbound, Pool, SerfState};
@@ -42,9 +43,16 @@ pub struct Serf {
     joins: BTreeMap<memberlist::JoinId, Joining>,
     /// Broadcasts that a caller waits for, and until when.
     waiting: BTreeMap<BroadcastId, Now>,
-    /// Members that seemed alive when they were forced to leave: until when, and whether to prune them.
-    pending_force_leaves: BTreeMap<String, (Now, bool)>,
+    /// Members that seemed alive when they were forced to leave.
+    pending_force_leaves: BTreeMap<String, PendingForceLeave>,
     leaving: Option<Leaving>,
+}
+
+struct PendingForceLeave {
+    /// A join intent after this time shows that the member was running.
+    time: LamportTime,
+    until: Now,
+    prune: bool,
 }
 
 /// An operator may kill a member and force it to leave before any other member has noticed the failure. Noticing it
@@ -227,12 +235,12 @@ impl Serf {
     }
 
     /// Marks a failed member as left; with `prune` forgets it, too. If other members are alive, [`Output::Broadcast`]
-    /// says whether the news was passed on in time. A member that seems alive is not changed, because it would refute
-    /// the leave. If it turns out to have failed, it is marked as left then.
+    /// says whether the news was passed on in time. A member that seems alive is not changed yet. If it is running,
+    /// it refutes the leave. If it fails without having done so, it is marked as left then.
     pub fn force_leave(&mut self, now: Now, node: &str, prune: bool, out: &mut Vec<Output>) -> Option<BroadcastId> {
         if self.pool.roster.get(node).is_some_and(|member| member.status == MemberStatus::Alive) {
             if node != self.pool.config.name {
-                self.pending_force_leaves.insert(node.to_owned(), (now + FORCED_LEAVE_WAITS, prune));
+                self.defer_force_leave(now, node, prune, out);
             }
             return None;
         }
@@ -242,6 +250,21 @@ impl Serf {
         }
         self.settle(now, Vec::new(), out);
         broadcast
+    }
+
+    /// Sends the leave intent only to the member itself, so that no other member shows it as leaving.
+    fn defer_force_leave(&mut self, now: Now, node: &str, prune: bool, out: &mut Vec<Output>) {
+        let time = self.pool.clock.stamp();
+        let pending = PendingForceLeave { time, until: now + FORCED_LEAVE_WAITS, prune };
+        self.pending_force_leaves.insert(node.to_owned(), pending);
+
+        let leave = Message::Leave(Leave { time, node: node.to_owned(), prune: false }).encode();
+        let mut list_out = Vec::new();
+        // A packet may be lost, and a stream is dropped if too many are under way. So it goes both ways.
+        for reliable in [false, true] {
+            let _ = self.list.send_to(node, &leave, reliable, now, &mut list_out);
+        }
+        self.settle(now, list_out, out);
     }
 
     /// Announces that `node` leaves. Returns `None` if there is no other member to tell.
@@ -572,12 +595,15 @@ impl Serf {
         if self.pending_force_leaves.is_empty() {
             return;
         }
-        self.pending_force_leaves.retain(|_, (until, _)| now < *until);
+
         let roster = &self.pool.roster;
+        let is_refuted = |name: &str, pending: &PendingForceLeave| roster.status_time(name) > Some(pending.time);
+        self.pending_force_leaves.retain(|name, pending| now < pending.until && !is_refuted(name, pending));
+
         let has_failed = |name: &str| roster.get(name).is_some_and(|member| member.status == MemberStatus::Failed);
         let failed: Vec<_> = self.pending_force_leaves.extract_if(.., |name, _| has_failed(name)).collect();
-        for (name, (_, prune)) in failed {
-            self.announce_leave(now, name, prune);
+        for (name, pending) in failed {
+            self.announce_leave(now, name, pending.prune);
         }
     }
 

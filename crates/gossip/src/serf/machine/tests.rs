@@ -328,6 +328,22 @@ fn a_member_that_is_forced_out_before_its_failure_is_noticed_has_left() {
 }
 
 #[test]
+fn a_force_leave_of_a_running_member_does_not_affect_its_later_crash() {
+    for prune in [false, true] {
+        let mut network = Network::with(&["a", "b", "c"]);
+        network.call("a", |serf, now, out| serf.force_leave(now, "c", prune, out));
+
+        let crash = network.now + 2 * S;
+        network.until(10 * S, |network| {
+            assert!(network.all_think("c", MemberStatus::Alive));
+            network.now >= crash
+        });
+        network.members.get_mut("c").unwrap().up = false;
+        network.until(60 * S, |network| network.all_think("c", MemberStatus::Failed));
+    }
+}
+
+#[test]
 fn a_failed_member_is_found_again_without_being_asked() {
     let mut network = Network::with(&["a", "b"]);
     network.cut.extend([(address("a"), address("b")), (address("b"), address("a"))]);
