@@ -5,6 +5,7 @@
 //!   returns. It loses it sooner if the cluster then tolerates more failures, or if the operator has stopped it.
 //! - Removing a server never reduces the number of failures that the cluster tolerates. If the others would have no
 //!   majority without it, even a server that left stays in the configuration until one of them returns.
+//! - A server that gossip has reaped or pruned counts as one that left, unless it answers Raft.
 //! - A new server votes after it was healthy for the stabilization time. One that was a server of this cluster before,
 //!   or that replaces one, votes as soon as it has caught up.
 //! - The leader never removes itself. At most one change is under way.
@@ -41,7 +42,7 @@ struct ServerHistory {
     is_trusted: bool,
     /// A force-leave was issued for it.
     is_forced_out: bool,
-    /// When gossip first reported it as left.
+    /// When gossip first reported it as left, or dropped it.
     left_since: Option<Moment>,
     /// When it was last seen in raft's configuration, if it has been alive ever since.
     configured_at: Option<Moment>,
@@ -60,6 +61,8 @@ pub(super) struct RaftMembership {
     joined: BTreeSet<String>,
     /// The ids of servers that rejoined the configuration after leaving, but that gossip still reports as left.
     returned: BTreeSet<String>,
+    /// The ids of servers that gossip has listed, and has since reaped or pruned.
+    reaped: BTreeSet<String>,
     /// When each server has last said that it was told to stop, by raft id.
     stops: BTreeMap<u64, Moment>,
 }
@@ -78,6 +81,15 @@ impl RaftMembership {
         };
         self.names.retain(|id, _| is_known(id));
         self.voted.retain(is_known);
+
+        // If another agent has taken a server's name, gossip has dropped the server without an operator's order.
+        let is_listed = |id: &str, name: &str| {
+            members
+                .iter()
+                .any(|member| member.id.eq_ignore_ascii_case(id) || member.name == name && !member.id.is_empty())
+        };
+        self.reaped = self.names.iter().filter(|(id, name)| !is_listed(id, name)).map(|(id, _)| id.clone()).collect();
+
         self.stops.retain(|number, _| configuration.peers.contains_key(number));
         let members = distinct_servers(members, configuration);
         let has_left = |id: &String| {
@@ -134,8 +146,8 @@ impl RaftMembership {
         for server in servers {
             let memory = self.servers.entry(server.id.clone()).or_default();
             memory.is_trusted |= !server.votes() && self.voted.contains(&server.id);
-            let left_since = memory.left_since.unwrap_or(now);
-            memory.left_since = (server.status == Some(Status::Left)).then_some(left_since);
+            let has_left = server.status == Some(Status::Left) || self.reaped.contains(&server.id) && !answers(server);
+            memory.left_since = has_left.then(|| memory.left_since.unwrap_or(now));
             let configured_at = if server.peer.is_some() { Some(now) } else { memory.configured_at };
             memory.configured_at =
                 configured_at.filter(|at| server.status == Some(Status::Alive) && now.since_ns(*at) < READMIT_NS);

@@ -3,6 +3,7 @@
 use nix::sys::signal::Signal;
 
 use crate::faults::upkeep::{Server, three, three_with, voters, writes};
+use crate::fixture::this;
 use crate::harness::wait_until;
 use crate::netns::in_own_network;
 
@@ -36,6 +37,24 @@ fn a_server_that_leaves_while_another_one_is_down_is_needed_again() {
         let process = home.start_alone();
         wait_until("two of three are a majority", || writes(&process, "again"));
         assert_eq!(voters(&process).len(), 3);
+    });
+}
+
+#[test]
+fn a_crashed_server_loses_its_vote_when_it_is_pruned() {
+    in_own_network(|net| {
+        let mut servers = three_with(net, "autopilot { cleanup_dead_servers = false }");
+        let Server { node: _node, home: _home, process } = servers.remove(0);
+        let name = this(&process)["Member"]["Name"].as_str().unwrap().to_owned();
+        process.crash();
+
+        let asked = &servers[0].process;
+        let failed = || asked.get("/v1/agent/members?filter=Status==4").json();
+        wait_until("its crash is known", || failed()[0]["Name"] == name);
+        wait_until("two go on", || writes(asked, "two"));
+
+        asked.put(format!("/v1/agent/force-leave/{name}?prune"), "").status(200);
+        wait_until("it is out", || voters(asked).len() == 2);
     });
 }
 

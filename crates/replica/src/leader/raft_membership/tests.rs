@@ -227,6 +227,56 @@ fn a_server_that_left_is_removed_and_votes_as_soon_as_it_is_back() {
 }
 
 #[test]
+fn a_pruned_server_is_removed_like_one_that_left() {
+    for was_seen_failing in [false, true] {
+        let mut watch = Watch::over(&["a", "b", "c"]);
+        watch.config.cleanup_dead_servers = false;
+        if was_seen_failing {
+            watch.fails("b");
+        }
+        assert_eq!(watch.look(0), None);
+
+        watch.fails("b");
+        watch.scene.members.remove(1);
+        assert_eq!(watch.look(1), None, "the others have not answered since");
+        assert_eq!(watch.look(2), said("an old entry is removed"));
+        assert!(watch.scene.servers.peer(&id("b")).is_none());
+    }
+}
+
+#[test]
+fn a_server_that_gossip_does_not_list_keeps_its_vote_unless_it_was_pruned() {
+    let stays = |change: &dyn Fn(&mut Watch)| {
+        let mut watch = Watch::over(&["a", "b", "c"]);
+        watch.look(0);
+        change(&mut watch);
+        (1..5).all(|second| watch.look(second).is_none())
+    };
+    let vanishes = |watch: &mut Watch| {
+        watch.fails("b");
+        watch.scene.members.remove(1)
+    };
+
+    assert!(stays(&|watch| drop(watch.scene.members.remove(1))), "it answers Raft");
+    assert!(
+        stays(&|watch| {
+            vanishes(watch);
+            watch.membership = RaftMembership::default();
+        }),
+        "the leader has restarted, and has not met it yet"
+    );
+    assert!(
+        stays(&|watch| {
+            let mut stranger = vanishes(watch);
+            stranger.id = id("d");
+            stranger.server.as_mut().unwrap().admission = Admission::Refused("another cluster".to_owned());
+            watch.scene.members.push(stranger);
+        }),
+        "a stranger has taken its name"
+    );
+}
+
+#[test]
 fn a_server_that_left_keeps_its_vote_while_it_could_be_needed() {
     let mut watch = Watch::over(&["a", "b", "c"]);
     watch.fails("b");
