@@ -194,8 +194,8 @@ pub(crate) const SERVER_DOWN: Kind = Kind {
     code: "server_down",
     severity: Warning,
     summary: "A server is down",
-    remedy: "Start it, or repair its network. If it is gone for good, remove it with force-leave and add a new one. In \
-             a managed cluster, use `cluster expel`.",
+    remedy: "Start it, or repair its network. If it is gone for good, remove it with force-leave and add a new one. If \
+             gossip does not know it, use `operator raft remove-peer`. In a managed cluster, use `cluster expel`.",
     manual: "docs/cluster/clusters.md#add-replace-and-remove-servers",
     is_logged_elsewhere: false,
 };
