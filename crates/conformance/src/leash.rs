@@ -32,6 +32,8 @@ const START_ATTEMPTS: u32 = 3;
 const KILLED: i32 = 128 + 9;
 /// The codes of SIGILL, SIGABRT, SIGBUS and SIGSEGV.
 const CRASHED: [i32; 4] = [128 + 4, 128 + 6, 128 + 7, 128 + 11];
+/// A client agent of Consul 1.7.3 with ACLs can run this function before it is initialized. It then panics.
+const CONSUL_1_7_RACE: &str = "consul.(*Client).monitorACLMode";
 const PANIC: &str = "panicked at";
 
 /// A running program. It is killed when this is dropped. Its log must exist until then.
@@ -81,8 +83,8 @@ impl Leash {
         }
     }
 
-    /// Launches a program and waits until it is ready. Another process may take a free port before the program binds it.
-    /// Only then is it launched again.
+    /// Launches a program and waits until it is ready. It is launched again only if another process has taken its
+    /// port, or if it is Consul 1.7.3 and has crashed in a known race of its own.
     #[track_caller]
     pub fn start<T>(mut launch: impl FnMut() -> (Leash, T), is_ready: impl Fn(&T) -> bool) -> (Leash, T) {
         let mut output = String::new();
@@ -93,7 +95,7 @@ impl Leash {
             }
 
             output = leash.output();
-            if !output.to_lowercase().contains("address already in use") {
+            if !output.to_lowercase().contains("address already in use") && !output.contains(CONSUL_1_7_RACE) {
                 break;
             }
         }
@@ -202,6 +204,11 @@ mod tests {
     #[test]
     fn a_taken_port_gets_another_start() {
         assert_eq!(start_after("echo bind: address already in use; exit 1"), 2);
+    }
+
+    #[test]
+    fn the_race_at_the_start_of_consul_1_7_gets_another_start() {
+        assert_eq!(start_after("echo 'agent/consul.(*Client).monitorACLMode(0xc00014c000)'; exit 2"), 2);
     }
 
     #[test]

@@ -155,6 +155,13 @@ impl Home {
         self.process((Leash::spawn(&self.log_path(), &self.prefix, command), agent))
     }
 
+    /// Like [`Home::spawn`], but waits until the API listens.
+    #[track_caller]
+    pub(crate) fn start_command(&self, agent: impl Fn() -> Agent, command: &Command) -> Process {
+        let launch = || (Leash::spawn(&self.log_path(), &self.prefix, command), agent());
+        self.process(Leash::start(launch, |agent| TcpStream::connect(agent.http).is_ok()))
+    }
+
     fn process(&self, (leash, agent): (Leash, Agent)) -> Process {
         Process { agent, pid: Pid::from_raw(leash.pid()), leash, _dir: Arc::clone(&self.dir) }
     }

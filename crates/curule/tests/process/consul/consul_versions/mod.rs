@@ -8,7 +8,7 @@ mod datacenters;
 mod v1_16;
 
 use std::ffi::OsString;
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::process::Command;
 use std::time::Duration;
 
@@ -81,8 +81,7 @@ impl Node {
             command.arg("-config-file").arg(home.write(name, &config.to_string()));
         }
         let at = |port| SocketAddr::from(([127, 0, 0, 1], port));
-        let agent = home.spawn(Agent::at(at(http), Some(at(dns))), &command);
-        wait_until("the agent listens", || TcpStream::connect(at(http)).is_ok());
+        let agent = home.start_command(|| Agent::at(at(http), Some(at(dns))), &command);
         let node = Node { program, agent, lan: at(lan).to_string(), wan: at(wan).to_string(), home };
         node.wait_for("/v1/acl/policies", |policies| policies[0].is_object());
         node.wait_for("/v1/agent/self", Value::is_object);
