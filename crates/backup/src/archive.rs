@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io::{self, BufWriter, PipeReader, Read, Seek as _, Write};
 
-use age::x25519::{Identity, Recipient};
+use age::x25519::Identity;
 use bytes::{Buf as _, Bytes};
 use platform::files::FileExt as _;
 use replica::codec;
@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use wire::archive::SnapshotMeta;
 use wire::state_bin;
 
-use crate::encryption::{Identities, LabelStanza, fingerprint};
+use crate::encryption::{Identities, LabelStanza, Recipient, fingerprint, new_identity};
 use crate::label::{self, GZIP_BYTES, Label};
 use crate::origin::{Contents, Origin};
 
@@ -130,7 +130,7 @@ pub fn verify(mut backup: impl Read) -> io::Result<Contents> {
 /// The writer has only public keys. So it adds a key of its own, which it forgets after the check.
 #[expect(clippy::disallowed_methods, reason = "runs in the lane of its target")]
 pub(crate) fn write_verified(pieces: Pieces, mut file: &File, recipients: &[Recipient]) -> Result<Label, String> {
-    let (own, stanza, archive) = (Identity::generate(), LabelStanza::default(), PiecesReader::new(pieces));
+    let (own, stanza, archive) = (new_identity(), LabelStanza::default(), PiecesReader::new(pieces));
     let written = if recipients.is_empty() {
         write_plain(archive, file)
     } else {

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use std::io::{self, BufRead, BufReader, Read};
 
 use age::secrecy::ExposeSecret as _;
-use age::x25519::{Identity, Recipient};
+use age::x25519::Identity;
 use age_core::format::{FileKey, Stanza};
 use aws_lc_rs::hmac;
 
@@ -13,6 +13,10 @@ use crate::label::{self, Label};
 
 /// How an encrypted file begins.
 pub(crate) const MAGIC: &[u8] = b"age-encryption.org/";
+
+/// A public key.
+#[expect(deprecated, reason = "operators have X25519 keys, and `age-keygen` makes them by default")]
+pub(crate) type Recipient = age::x25519::Recipient;
 
 /// Private keys.
 #[derive(Clone, Default)]
@@ -68,10 +72,15 @@ impl LabelStanza {
     }
 }
 
+#[expect(deprecated, reason = "age does not mix post-quantum keys with the X25519 keys of operators")]
+pub(crate) fn new_identity() -> Identity {
+    Identity::generate()
+}
+
 /// A new key pair: the text of an identity file, and the public key.
 #[must_use]
 pub fn generate() -> (String, String) {
-    let key = Identity::generate();
+    let key = new_identity();
     let public = key.to_public().to_string();
     (format!("# public key: {public}\n{}\n", key.to_string().expose_secret()), public)
 }

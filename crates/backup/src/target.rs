@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use age::x25519::Recipient;
 use net::blocking::Lane;
 use parking_lot::Mutex;
 use tempfile::NamedTempFile;
@@ -18,6 +17,7 @@ use crate::archive::{Pieces, PiecesReader, verify, write_verified};
 use crate::bucket::{Bucket, PART_BYTES};
 use crate::config::{Aws, Azure, Google};
 use crate::directory::{self, failed};
+use crate::encryption::Recipient;
 use crate::label::{self, HEAD_BYTES};
 use crate::name::Backup;
 use crate::origin::{Contents, Origin};

@@ -1,6 +1,6 @@
 //! `keygen`: a fresh gossip key.
 
-use rand::RngCore as _;
+use rand::Rng as _;
 
 use crate::{Command, Exit, Invocation};
 

@@ -149,7 +149,7 @@ pub(crate) fn rpc_client(runtime: &Runtime, tls: Policy) -> RpcClient {
 /// The settings of a server's part in the cluster.
 pub(crate) fn cluster(runtime: &Runtime, for_peers: Option<IssuedIdentity>) -> Result<cluster::Settings, String> {
     let federation = cluster::FederationSettings {
-        primary: Some(runtime.primary_datacenter.clone()).filter(|_| follows_primary(runtime)),
+        primary: follows_primary(runtime).then(|| runtime.primary_datacenter.clone()),
         replicates_tokens: runtime.acl.enable_token_replication,
         replaces_own: runtime.acl.replace_on_join,
     };

@@ -58,7 +58,6 @@ tokio::task_local! {
 }
 
 /// Runs a request that is costly from its start, or from its call of [`begin`].
-#[must_use]
 pub fn run<'a, T: Send + 'a>(
     is_costly: bool,
     address: Option<IpAddr>,

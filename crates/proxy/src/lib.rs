@@ -59,7 +59,7 @@ async fn serve(
     tracing::info!(target: "proxy", "Proxy loaded config and ready to serve");
     let updates = match (&mut updates, registration) {
         (Some(updates), _) => updates,
-        (None, Some(registration)) => return Ok(registration.keep(&proxy.client).await),
+        (None, Some(registration)) => registration.keep(&proxy.client).await,
         (None, None) => return std::future::pending().await,
     };
     let mut is_complete = true;

@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use digest_io::IoWrapper;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use state::snapshot::Record;
@@ -55,14 +56,14 @@ pub struct Comparison {
 impl Digest {
     /// Reads the whole state, so it takes about as long as a snapshot.
     pub fn of(state: &State) -> Result<Digest, codec::Error> {
-        let mut hashes = BTreeMap::<_, Sha256>::new();
+        let mut hashes = BTreeMap::<_, IoWrapper<Sha256>>::new();
         let records = state.records().map(|record| comparable(record, state.level()));
         let mut records = records.filter_map(|record| Some((table(&record)?, record))).peekable();
         while let Some(&(table, _)) = records.peek() {
             let run = std::iter::from_fn(|| records.next_if(|(next, _)| *next == table)).map(|(_, record)| record);
-            codec::write_at(Index(0), run, hashes.entry(table).or_default())?;
+            codec::write_at(Index(0), run, hashes.entry(table).or_insert_with(|| IoWrapper(Sha256::new())))?;
         }
-        let tables = hashes.into_iter().map(|(table, hash)| (table.to_owned(), format!("{:x}", hash.finalize())));
+        let tables = hashes.into_iter().map(|(table, hash)| (table.to_owned(), hex::encode(hash.0.finalize())));
         Ok(Digest { index: state.applied(), tables: tables.collect() })
     }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use acl::{AllowAll, Authorizer, Need, Resource, Secret};
 use futures_util::TryFutureExt;
-use rand::Rng;
+use rand::{Rng, RngExt as _};
 use state::kv::{Entry, KvGet};
 use state::{Found, Index, Query, QueryMeta, ReadMode, ReadSet, State};
 use tokio::time::Instant;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use acl::Secret;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use state::acl::replication::{Object, Table, singles};
 use state::acl::{
     AclCommand, AuthMethod, AuthMethodBatchDelete, AuthMethodBatchSet, BindingRule, BindingRuleBatchSet,

@@ -11,7 +11,7 @@ use std::time::Duration;
 use answers::outage::exchange::Exchange;
 use answers::outage::report::{Health, Report, Said};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use state::catalog::NodeService;
 
 const INSTANCES_PER_SERVICE: usize = 10;

@@ -8,7 +8,7 @@
 use ::cluster::Error;
 use ::cluster::route::receipt::{Next, Repeats};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use replica::codec;
 use state::receipt::{OpenWrites, Skip, WriteId};
 use state::tombstone::TombstoneRequest;

@@ -13,7 +13,7 @@ use ::cluster::Error;
 use ::cluster::route::router::{Contact, KnownServer, Leader, Patience, Plan, Router, Step, Target, View};
 use ::cluster::rpc::limits::Exceeded;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 /// Servers 0 to 2 are in the datacenter of the client agent.
 const SERVERS: usize = 6;
@@ -111,7 +111,10 @@ impl World {
                 1 => Health::Frozen,
                 _ => Health::Up,
             });
-            let leader = |first| Some(first + rng.random_range(0..PER_DATACENTER)).filter(|_| rng.random_bool(0.8));
+            let leader = |first| {
+                let leader = first + rng.random_range(0..PER_DATACENTER);
+                rng.random_bool(0.8).then_some(leader)
+            };
             Phase { until, health, leaders: [0, PER_DATACENTER].map(leader) }
         };
         let phases = (0..PHASES).map(&mut phase).collect();

@@ -15,7 +15,7 @@ use ::cluster::route::servers::{
 };
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 const SERVERS: usize = 3;
 const STEP: Duration = Duration::from_millis(50);

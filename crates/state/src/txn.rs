@@ -315,7 +315,7 @@ impl Op {
                 }
                 let service = state.catalog.instance(&op.check.node, &op.check.service_id);
                 let service = service.map_or(&op.check.service_name, |instance| &instance.service.service);
-                let service = Some(service.as_str()).filter(|_| !op.check.service_id.is_empty());
+                let service = (!op.check.service_id.is_empty()).then_some(service.as_str());
                 Ok(permit.put_check(&op.check, service)?)
             }
             Op { session: Some(op), .. } => match op.verb {

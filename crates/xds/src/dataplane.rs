@@ -75,7 +75,7 @@ impl BootstrapParams {
     /// `service` must have its central defaults. An access log that Envoy would reject is left out.
     #[must_use]
     pub fn new(datacenter: &str, node: &Node, service: &NodeService) -> Self {
-        let sidecar_of = Some(&service.proxy.destination_service_name).filter(|_| service.kind == CONNECT_PROXY);
+        let sidecar_of = (service.kind == CONNECT_PROXY).then_some(&service.proxy.destination_service_name);
         BootstrapParams {
             kind: (1..).zip(KINDS).find(|(_, kind)| *kind == service.kind).map_or(0, |(number, _)| number),
             service: sidecar_of.unwrap_or(&service.service).clone(),

@@ -26,7 +26,7 @@ impl FileNames {
     pub fn of(self, id: &str) -> String {
         match self {
             FileNames::Md5 => format!("{:x}", md5::compute(id)),
-            FileNames::Sha256 => format!("{:x}", Sha256::digest(id)),
+            FileNames::Sha256 => hex::encode(Sha256::digest(id)),
         }
     }
 

@@ -107,7 +107,7 @@ impl Pool {
                 Err(error) => error,
             };
             if settings.max_attempts > 0 && attempt > settings.max_attempts {
-                tracing::error!(target: "agent", error = %format!("agent: max join retry exhausted, exiting"), "Retry join failed");
+                tracing::error!(target: "agent", error = %"agent: max join retry exhausted, exiting", "Retry join failed");
                 agent.shared.exhausted.notify_one();
                 return;
             }

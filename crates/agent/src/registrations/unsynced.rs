@@ -123,8 +123,7 @@ async fn review_added_checks(agent: &Agent, written: &Notify) {
         let mut packets = Vec::new();
         if let Some(leader) = agent.cluster().features().filter(|features| features.server.is_leader()) {
             let members = agent.lan_view().unwrap_or_default();
-            let nodes =
-                unsynced::nodes(&leader.server.state()).into_iter().choose_multiple(&mut rand::rng(), REVIEWED_MAX);
+            let nodes = unsynced::nodes(&leader.server.state()).into_iter().sample(&mut rand::rng(), REVIEWED_MAX);
             packets.extend(nodes.iter().flat_map(|node| questions(leader, &members, node)));
 
             // An agent that has gone back to an older release cannot say that its instance has recovered.

@@ -13,7 +13,7 @@ use cluster::Features;
 use gossip::serf::consul;
 use gossip::serf::identity::{Identity, Side};
 use gossip::serf::member::{Member, MemberStatus};
-use rand::Rng;
+use rand::RngExt as _;
 use server::{BootstrapOutcome, ClusterView, Peer, Server};
 use tokio::task::JoinSet;
 use tokio::time::Instant;

@@ -97,9 +97,12 @@ fn tls_pair() -> Result<(StreamOwned<ClientConnection, TcpStream>, StreamOwned<S
     let mut roots = RootCertStore::empty();
     roots.add(certificate.clone())?;
 
-    let client = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let client = ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions()?;
+    let client = client.with_root_certificates(roots).with_no_client_auth();
     let client = ClientConnection::new(Arc::new(client), SERVER_NAME.try_into()?)?;
-    let server = ServerConfig::builder().with_no_client_auth().with_single_cert(vec![certificate], key)?;
+    let server = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
+    let server = server.with_no_client_auth().with_single_cert(vec![certificate], key)?;
     let server = ServerConnection::new(Arc::new(server))?;
 
     let listener = TcpListener::bind("127.0.0.1:0")?;

@@ -206,7 +206,7 @@ impl Recording<'_> {
         self.say(format_args!("==> Beginning capture interval {} (0)", now().for_people()));
         let mut ticks = tokio::time::interval(self.plan.interval.to_std());
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        for number in 0_u64.. {
+        for number in 0..u64::MAX {
             ticks.tick().await;
             let (directory, mut is_complete) = (file_time(), true);
             for name in ["heap", "goroutine"] {

@@ -46,7 +46,7 @@ impl Endpoint for FederationStateRequest {
 
 /// Keeps the dialer's gateways current. Run it on every server.
 pub async fn follow_gateways(server: LocalServer) -> Infallible {
-    let Some(gateways) = server.gateways() else { return std::future::pending().await };
+    let Some(gateways) = server.gateways() else { std::future::pending().await };
     loop {
         let ((local, primary), changes) = server.look(|state, seen| {
             let primary = server.remote_primary().and_then(|primary| state.federation_state(primary, seen));

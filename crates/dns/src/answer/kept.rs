@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use rand::Rng;
+use rand::{Rng, RngExt as _};
 use state::State;
 
 use super::Subject;

@@ -276,8 +276,8 @@ fn unpack_compound(body: Bytes, room: &mut UnpackBudget, opened: &mut Opened) ->
     let parts = usize::from(*body.first().ok_or(Refusal::CompoundLength)?);
     let lengths = body.get(1..1 + 2 * parts).ok_or(Refusal::CompoundLengths)?;
     let mut at = 1 + 2 * parts;
-    for (index, length) in lengths.chunks_exact(2).enumerate() {
-        let end = at + usize::from(u16::from_be_bytes([length[0], length[1]]));
+    for (index, length) in lengths.as_chunks().0.iter().enumerate() {
+        let end = at + usize::from(u16::from_be_bytes(*length));
         if end > body.len() {
             return Err(Refusal::CompoundTruncated(parts - index));
         }

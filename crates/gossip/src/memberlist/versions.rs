@@ -12,7 +12,7 @@ struct Common {
 
 impl Common {
     fn narrow(&mut self, versions: &Versions) {
-        for (layer, of_layer) in versions.chunks_exact(3).enumerate() {
+        for (layer, of_layer) in versions.as_chunks::<3>().0.iter().enumerate() {
             self.least[layer] = self.least[layer].max(of_layer[0]);
             self.most[layer] = self.most[layer].min(of_layer[1]);
         }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::broadcast::{BroadcastId, BroadcastQueue};
 use super::coalesce::{MemberCoalescer, UserCoalescer};

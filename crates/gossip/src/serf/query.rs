@@ -332,10 +332,8 @@ impl Pool {
                 && member.name != self.config.name
         };
         let able: Vec<_> = self.roster.members().filter(can_relay).collect();
-        let chosen: Vec<_> = able
-            .choose_multiple(&mut self.rng, factor.into())
-            .map(|member| (member.address, member.name.clone()))
-            .collect();
+        let chosen: Vec<_> =
+            able.sample(&mut self.rng, factor.into()).map(|member| (member.address, member.name.clone())).collect();
         for (address, name) in chosen {
             self.send(address, &name, raw.clone());
         }

@@ -56,7 +56,7 @@ pub(crate) fn status_path(check_id: &str) -> String {
 }
 
 fn path(folder: &str, id: &str) -> String {
-    format!("{folder}/{:x}", Sha256::digest(id))
+    format!("{folder}/{}", hex::encode(Sha256::digest(id)))
 }
 
 /// Whether a file with this name can be ours.

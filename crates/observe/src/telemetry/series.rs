@@ -217,10 +217,9 @@ impl Gauge {
         if !self.kept.load(Ordering::Relaxed) {
             return;
         }
-        let step = |bits| Some(next(f64::from_bits(bits)).to_bits());
-        // Always succeeds: the closure never returns `None`.
-        let before = self.value.fetch_update(Ordering::Relaxed, Ordering::Relaxed, step);
-        if let (Ok(before), false) = (before, self.outlets.is_empty()) {
+        let step = |bits| next(f64::from_bits(bits)).to_bits();
+        let before = self.value.update(Ordering::Relaxed, Ordering::Relaxed, step);
+        if !self.outlets.is_empty() {
             let value = f64::from(next(f64::from_bits(before)) as f32);
             self.outlets.iter().for_each(|outlet| outlet.push(value));
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use answers::{Caching, Digest, Question, Read, Refresh, Shape, Sharing, digest};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use state::catalog::ServiceQuery;
 use state::health::HealthFilter;

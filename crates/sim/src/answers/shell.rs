@@ -14,7 +14,7 @@ use answers::{
     Answers, Call, Cause, Effect, Failure, Found, Input, Method, Now, Outcome, Part, Response, Serial, Settings,
     TokenState,
 };
-use rand::Rng as _;
+use rand::RngExt as _;
 use state::{QueryMeta, ReadMode};
 use wire::msgpack;
 

@@ -8,7 +8,7 @@ use answers::file::Saved;
 use answers::outage::Presence;
 use answers::{Input, ReadId};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use state::Index;
 
 use super::Planted;

@@ -8,7 +8,7 @@
 mod machine;
 mod site;
 
-use rand::Rng;
+use rand::RngExt as _;
 use rand::seq::{IndexedRandom, SliceRandom};
 
 use self::site::{Site, Verdict};

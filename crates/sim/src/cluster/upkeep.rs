@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt as _, SeedableRng};
 use replica::founding::BootstrapStatus;
 use replica::leader::{self, Admission, Member, OwnNode, ServerMember, Status};
 use replica::{Configuration, Moment, NoProbe, Outbox, Outgoing, Replica, Settings, SnapshotMeta, Timing, number_of};

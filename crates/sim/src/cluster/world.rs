@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 use std::sync::{Arc, Mutex};
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt as _, SeedableRng};
 use replica::{Lease, Moment, Outgoing, Peer, RaftMessage, Replica, SnapshotMeta, Turn};
 use state::kv::Octets;
 use state::{Command, Level, Limits, State};

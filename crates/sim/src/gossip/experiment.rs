@@ -12,7 +12,7 @@ use gossip::io::Now;
 use gossip::memberlist::Config;
 use rand::rngs::SmallRng;
 use rand::seq::index;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::network::{MemberIndex, Network};
 use super::world::World;

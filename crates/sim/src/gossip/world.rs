@@ -13,7 +13,7 @@ use gossip::io::{ExchangeError, ExchangeId, Input, Now, Output, Peer, StreamId};
 use gossip::memberlist::message::Packet;
 use gossip::memberlist::{Config, budget};
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::network::{MemberIndex, Network};
 use super::process::{ListMember, Process, SerfMember};

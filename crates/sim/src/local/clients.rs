@@ -7,7 +7,7 @@ use local::change::Change;
 use local::check::Status;
 use local::check::definition::{CheckDefinition, CheckType};
 use local::service::{Connect, ServiceDefinition};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use wire::duration::GoDuration;

@@ -16,7 +16,7 @@ use local::sync::{Call, Outcome};
 use local::{Now, Settings};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use state::catalog::Node;
 
 use super::Planted;

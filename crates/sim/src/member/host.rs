@@ -2,7 +2,7 @@
 
 use acl::Secret;
 use ca::{Certificate, PrivateKey};
-use rand::Rng;
+use rand::{Rng, RngExt as _};
 use state::State;
 use state::member::{Grant, Standing, key_id};
 

@@ -9,7 +9,7 @@
 mod host;
 mod world;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use self::world::World;
 

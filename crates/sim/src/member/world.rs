@@ -5,7 +5,7 @@ use std::time::Duration;
 use acl::Secret;
 use ca::Certificate;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use state::acl::admit::FreshIds;
 use state::catalog::{RegisterRequest, SERF_HEALTH};
 use state::health::{CRITICAL, HealthCheck, PASSING};

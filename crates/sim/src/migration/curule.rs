@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bridge::message::{Request, Snapshot};
 use bridge::{Answer, Bridge, Change, Effects, Identity, Input, Journal, Order, Phase, Question, TICK};
-use rand::Rng as _;
+use rand::RngExt as _;
 use replica::migration::Step;
 use replica::{
     Configuration, Moment, NoProbe, ProposalId, Replica, Settings, SnapshotMeta, Timing, Unconnected, codec, restore,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bridge::{Answer, Call, Identity, Question};
-use rand::Rng;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use super::ledger::Writes;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bridge::{Change, Configuration, Identity, Order, Phase};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt as _, SeedableRng};
 
 use super::ledger::{Ledger, Side, describe};
 use super::network::{Letter, Network};

@@ -147,7 +147,7 @@ fn add_layer(layout: &Tree, files: &Tree, user: u32, group: u32) -> Result<Value
 
 /// Stores `content` under its digest, and returns its descriptor.
 fn add_blob(layout: &Tree, media_type: &str, content: &[u8]) -> Result<Value> {
-    let digest = format!("sha256:{:x}", Sha256::digest(content));
+    let digest = format!("sha256:{}", hex::encode(Sha256::digest(content)));
     let descriptor = json!({"mediaType": media_type, "digest": digest, "size": content.len()});
     layout.write(&blob_path(&descriptor), content, FILE)?;
     Ok(descriptor)

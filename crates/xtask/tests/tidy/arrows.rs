@@ -68,7 +68,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
         ],
     ),
     ("proxy", &["platform", "go", "acl", "ca", "cli", "net", "observe", "state"]),
-    ("dns", &["platform", "acl", "agent", "cluster", "net", "server", "state", "wire"]),
+    ("dns", &["platform", "acl", "cluster", "net", "server", "state", "wire"]),
     ("ads", &["acl", "agent", "cluster", "net", "server", "state", "wire", "xds"]),
     // Assembly.
     ("config", &["platform", "go", "acl", "hcl", "wire"]),

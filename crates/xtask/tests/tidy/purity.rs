@@ -54,7 +54,7 @@ const LIBRARIES: &[&str] = &[
 ];
 
 /// Words that are banned in pure code, and why.
-const BANNED: [(&str, &str); 24] = [
+const BANNED: [(&str, &str); 25] = [
     ("Instant::now", "time is an argument"),
     ("SystemTime", "time is an argument"),
     ("UNIX_EPOCH", "time is an argument"),
@@ -77,7 +77,8 @@ const BANNED: [(&str, &str); 24] = [
     ("thread_rng", "randomness is an argument"),
     ("rand::random", "randomness is an argument"),
     ("SystemRandom", "randomness is an argument"),
-    ("from_os_rng", "randomness is an argument"),
+    ("SysRng", "randomness is an argument"),
+    ("make_rng", "randomness is an argument"),
     ("println!", "the caller chooses the protocol"),
 ];
 

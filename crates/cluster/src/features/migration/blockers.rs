@@ -65,7 +65,7 @@ impl Migration {
         let report = self.report.lock();
         let is_member = journal.configuration().members().any(|(server, _)| server.id == journal.bridge().id);
         let commit = report.contact.as_ref().filter(|_| report.silence() < Some(SILENCE_MAX))?.commit;
-        Some(commit.saturating_sub(journal.commit().index).max(u64::from(!is_member))).filter(|_| commit > 0)
+        (commit > 0).then(|| commit.saturating_sub(journal.commit().index).max(u64::from(!is_member)))
     }
 
     pub(super) fn has_caught_up_with_consul(&self, journal: &Journal) -> bool {

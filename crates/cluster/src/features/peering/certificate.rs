@@ -72,7 +72,7 @@ fn issuer(state: &State, seen: &mut ReadSet) -> Option<(String, String)> {
 impl Peerings {
     /// Keeps the certificate fresh while a peer may dial. Run it on every server.
     pub async fn renew_peering_certificate(self: Arc<Self>) -> std::convert::Infallible {
-        let Some(identity) = &self.settings.identity else { return std::future::pending().await };
+        let Some(identity) = &self.settings.identity else { std::future::pending().await };
         let mut failures = 0;
         loop {
             let mut views = self.server.position();

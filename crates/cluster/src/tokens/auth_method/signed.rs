@@ -60,7 +60,7 @@ impl SignedToken {
 pub(super) fn base64url(text: &str) -> Result<Vec<u8>, String> {
     BASE64URL.decode(text).map_err(|error| {
         let at = match error {
-            base64::DecodeError::InvalidByte(at, _) | base64::DecodeError::InvalidLastSymbol(at, _) => at,
+            base64::DecodeError::InvalidByte(at, _) | base64::DecodeError::InvalidLastSymbol { offset: at, .. } => at,
             // Go reports the offset of the incomplete group.
             _ => text.len() / 4 * 4,
         };

@@ -55,8 +55,12 @@ pub(super) fn listen(port: u16) -> TcpListener {
 /// Serves one file over TLS.
 pub(super) fn serve_with_tls(listener: TcpListener, own: &rcgen::CertifiedKey<rcgen::KeyPair>, content: Vec<u8>) {
     let key = rustls::pki_types::PrivateKeyDer::Pkcs8(own.signing_key.serialize_der().into());
-    let config =
-        rustls::ServerConfig::builder().with_no_client_auth().with_single_cert(vec![own.cert.der().clone()], key);
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let config = rustls::ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let config = config
+        .expect("the provider has both versions")
+        .with_no_client_auth()
+        .with_single_cert(vec![own.cert.der().clone()], key);
     let config = Arc::new(config.expect("the key fits"));
     thread::spawn(move || {
         for stream in listener.incoming().flatten() {
@@ -118,7 +122,9 @@ impl Client {
 pub(super) fn ask_with_tls(address: SocketAddr, host: &str, certificate: &rcgen::Certificate) -> Option<String> {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(certificate.der().clone()).ok()?;
-    let config = rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let config = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().ok()?;
+    let config = config.with_root_certificates(roots).with_no_client_auth();
     let tls = rustls::ClientConnection::new(config.into(), host.to_owned().try_into().ok()?).ok()?;
     let (mut stream, mut response) =
         (rustls::StreamOwned::new(tls, Client::connect(address).0?.into_inner()), String::new());

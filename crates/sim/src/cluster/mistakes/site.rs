@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt as _, SeedableRng};
 use replica::{Moment, Outgoing, ProposalId, Replica, SnapshotMeta, codec, number_of};
 use state::Command;
 use state::kv::{Entry, KvsRequest, Op};

@@ -1,6 +1,6 @@
 //! The failure scenarios that a run applies to each server in turn.
 
-use rand::Rng;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use crate::cluster::plan::Planted;

@@ -1,6 +1,6 @@
 //! A model of gossip: each machine's view of the others lags behind reality and is occasionally wrong.
 
-use rand::Rng;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use replica::leader::Status;
 

@@ -1,6 +1,6 @@
 //! The requests of simulated clients, and their responses.
 
-use rand::Rng;
+use rand::RngExt as _;
 use replica::{Error, Moment, ProposalId, codec};
 use state::catalog::RegisterRequest;
 use state::health::HealthCheck;

@@ -1,6 +1,6 @@
 //! Faults, and the actions of operators, at random times.
 
-use rand::Rng;
+use rand::RngExt as _;
 use replica::{Change, ProposalId, codec, restore};
 use wire::archive;
 

@@ -1,6 +1,6 @@
 //! The requests of clients that use history and TTLs.
 
-use rand::Rng;
+use rand::RngExt as _;
 use state::kv::history::{HistoryRequest, Retention, Verb};
 use state::kv::{Entry, KvsRequest, Octets, Op};
 use state::{Command, Index, Level};

@@ -3,7 +3,7 @@
 //! Invariants: a majority always has the data. No server can notice an old image before it meets a leader, so one is put
 //! back only while all other servers have everything that it forgets.
 
-use rand::Rng;
+use rand::RngExt as _;
 use replica::LogStore;
 
 use super::{SECOND, World};

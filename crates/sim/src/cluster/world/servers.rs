@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::sync::{Arc, PoisonError};
 
 use raft::eraftpb::MessageType;
-use rand::Rng;
+use rand::RngExt as _;
 use replica::{
     Configuration, Error, Lease, LogStore, Moment, NoProbe, Outbox, Outgoing, ProposalId, RaftMessage, Replica,
     Settings, SnapshotMeta, codec, message, number_of,
@@ -51,7 +51,7 @@ impl World {
             limits: LIMITS,
             timing: self.plan.timing,
             seed,
-            founding: Some(founding).filter(|_| !server.is_replaced),
+            founding: (!server.is_replaced).then_some(founding),
             asks_first: false,
         };
         server.said = Arc::default();

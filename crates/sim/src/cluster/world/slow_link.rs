@@ -1,6 +1,6 @@
 //! Runs in which one server catches up over a slow link, while the leader gets a consistent read in every step.
 
-use rand::Rng;
+use rand::RngExt as _;
 use rand::seq::IndexedRandom;
 use replica::{Change, Error, ProposalId, Replica, codec};
 use state::Command;

@@ -1,7 +1,7 @@
 //! Upgrades and downgrades. A simulated version is the shipped replica with a lower `max_level`; the invariant `levels`
 //! checks that it never meets data that the real release could not read.
 
-use rand::Rng;
+use rand::RngExt as _;
 use replica::leader;
 use state::Level;
 

@@ -66,8 +66,8 @@ fn later_events_have_later_times() {
         let heard = |world: &World<SerfMember>| world.members.iter().all(|member| member.process.events().len() == 20);
         assert!(world.run_until(Duration::from_secs(300), heard), "seed {seed}: not all heard all");
         let mut times = Vec::new();
-        for place in 0..MEMBERS {
-            let told = world.members[place].process.told.iter().filter_map(|event| match event {
+        for member in &world.members {
+            let told = member.process.told.iter().filter_map(|event| match event {
                 Event::User(event) => Some((event.name.clone(), event.time)),
                 _ => None,
             });

@@ -69,7 +69,9 @@ fn trusts(root: &Value, leaf: &Value) -> bool {
     let parse = |pem| CertificateDer::pem_slice_iter(text(pem).as_bytes()).map(|der| der.expect("it is PEM"));
     let (mut roots, chain): (_, Vec<_>) = (RootCertStore::empty(), parse(&leaf["CertPEM"]).collect());
     roots.add_parsable_certificates(parse(&root["RootCert"]));
-    let verifier = WebPkiClientVerifier::builder(Arc::new(roots)).build().expect("the root can be read");
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let verifier =
+        WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build().expect("the root can be read");
     verifier.verify_client_cert(&chain[0], &chain[1..], UnixTime::now()).is_ok()
 }
 
