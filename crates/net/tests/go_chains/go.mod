@@ -1,6 +1,6 @@
 module chains
 
-go 1.26
+go 1.27
 
 // Consul 1.16 is built with these. The last one lets the seed decide the salt of RSA-PSS.
 godebug (

@@ -13,7 +13,7 @@ use conformance::{Missing, skipped};
 use net::tls::x509::{Demand, Fault, Purpose, Refusal, Roots};
 
 /// Each release of Go changes some rules.
-const GO_VERSION: &str = "go1.26";
+const GO_VERSION: &str = "go1.27";
 const ACCEPTED: &str = "ok";
 const UNKNOWN_AUTHORITY: &str = "x509: certificate signed by unknown authority";
 
