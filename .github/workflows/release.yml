@@ -23,8 +23,8 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
-      - run: rustup default 1.95
+          python-version: "3.15"
+      - run: rustup default 1.100
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" cargo xtask release
       - name: Attach the files to a draft
         env:

@@ -1,7 +1,5 @@
 """Adds the binary to the wheel: the one that CURULE_WHEEL_BINARY names, or else a new optimized build."""
 
-from __future__ import annotations
-
 import os
 import platform
 import re

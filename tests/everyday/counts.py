@@ -1,10 +1,10 @@
 """What one run of a scenario has counted. For each count, less is better."""
 
 from dataclasses import dataclass, field
-from enum import Enum
+from enum import StrEnum
 
 
-class Count(str, Enum):
+class Count(StrEnum):
     FAILED_REQUESTS = "failed requests"
     LONGEST_LOOKUP = "seconds of the longest lookup"
     MISSING = "seconds without a healthy instance"

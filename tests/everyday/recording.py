@@ -16,7 +16,7 @@ class Recording:
     scenarios: dict[str, Counts]
 
     @staticmethod
-    def read(path: Path = PATH) -> "Recording":
+    def read(path: Path = PATH) -> Recording:
         stored = json.loads(path.read_text())
         return Recording(stored["version"], {name: Counts(**one) for name, one in stored["scenarios"].items()})
 

@@ -3,9 +3,6 @@
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
 class TimedOut(AssertionError):
@@ -20,7 +17,7 @@ class Wait:
     pause: float = 0.1
     tolerated: tuple[type[Exception], ...] = ()
 
-    def until(self, what: str, condition: Callable[[], T], seconds: float | None = None, pause: float = 0) -> T:
+    def until[T](self, what: str, condition: Callable[[], T], seconds: float | None = None, pause: float = 0) -> T:
         """Returns the first true result."""
         limit = self.seconds if seconds is None else seconds
         deadline = time.monotonic() + limit

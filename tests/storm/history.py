@@ -5,7 +5,7 @@ import time
 from collections.abc import Iterable
 from dataclasses import asdict, dataclass
 from pathlib import Path
-from typing import Literal, TypeVar
+from typing import Literal
 
 ORIGIN = time.monotonic()
 
@@ -72,7 +72,7 @@ class Pair(Event):
     """Two keys that only change together. A read at an earlier index `expects` the read that was made then."""
 
     values: tuple[str, ...]
-    expects: "Pair | None" = None
+    expects: Pair | None = None
 
 
 @dataclass(frozen=True)
@@ -317,9 +317,6 @@ class Recovered(Event):
     """At the end of the call, every agent had all writes from before its start."""
 
 
-E = TypeVar("E", bound=Event)
-
-
 class History:
     def __init__(self, events: Iterable[Event] = ()) -> None:
         self.events = list(events)
@@ -327,7 +324,7 @@ class History:
     def add(self, event: Event) -> None:
         self.events.append(event)
 
-    def of(self, kind: type[E]) -> list[E]:
+    def of[E: Event](self, kind: type[E]) -> list[E]:
         """The events of one kind, in the order of their start."""
         return sorted((e for e in self.events[:] if isinstance(e, kind)), key=lambda event: event.call.start)
 

@@ -3,7 +3,6 @@
 import time
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import TypeVar
 
 from api import Problem
 from history import now, say
@@ -16,8 +15,6 @@ GRACE = 10
 # The journal names what was wrong for more seconds than this.
 NOTABLE = 8
 
-T = TypeVar("T")
-
 
 class Patience:
     def __init__(self, seconds: float, starved: Callable[[], float], clock: Callable[[], float] = now) -> None:
@@ -28,7 +25,7 @@ class Patience:
     def allowed(self) -> float:
         return self.seconds + min(self._starved(), STRETCH_MAX * self.seconds)
 
-    def until(self, attempt: Callable[[], T], pause: float = 0.4) -> T:
+    def until[T](self, attempt: Callable[[], T], pause: float = 0.4) -> T:
         """Repeats an attempt while it raises `Problem`. Only one that began after the limit can be the last."""
         began, problem = self._clock(), ""
         while True:
@@ -46,7 +43,7 @@ class Patience:
                 say(f"for {self._clock() - began:.0f} s: {problem}")
             return result
 
-    def on_each(self, subjects: Iterable[T], attempt: Callable[[T], object]) -> None:
+    def on_each[T](self, subjects: Iterable[T], attempt: Callable[[T], object]) -> None:
         """Like `until`, for all subjects at the same time."""
         threads = Threads()
         for subject in subjects:

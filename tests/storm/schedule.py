@@ -48,7 +48,7 @@ class Schedule:
     # Of an earlier release, there are only servers. One server and the client agents are upgraded from the start.
     is_mixed: bool = False
 
-    def mixed(self) -> "Schedule":
+    def mixed(self) -> Schedule:
         """Moves the upgrade to the end."""
         return replace(self, episodes=self.episodes[1:] + self.episodes[:1], is_mixed=True)
 

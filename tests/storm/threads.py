@@ -2,9 +2,6 @@
 
 import threading
 from collections.abc import Callable
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
 class Threads:
@@ -12,7 +9,7 @@ class Threads:
         self._threads: list[threading.Thread] = []
         self._errors: list[Exception] = []
 
-    def start(self, job: Callable[[T], object], argument: T) -> None:
+    def start[T](self, job: Callable[[T], object], argument: T) -> None:
         def guarded() -> None:
             try:
                 job(argument)

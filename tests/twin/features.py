@@ -1,7 +1,5 @@
 """Features of the mesh as config entries. A seed combines two or three of them."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What a run has learned about the subject's state: its tokens, and whether a write has changed a record."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Two peered clusters of one program, with sidecars. In `near`, the service `web` calls `api`."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import http.server
@@ -162,6 +160,6 @@ class Mesh:
                     connection.request("GET", path)
                     response = Response.read(connection)
                 answers.add(f"200 {response.body.decode()}" if response.status == 200 else f"{response.status} {path}")
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 answers.add("closed")
         return answers

@@ -1,7 +1,5 @@
 """A deployment of Consul with a third agent: a server of Curule that follows it, or leads."""
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A program that has judged too little must not pass."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 

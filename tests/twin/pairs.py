@@ -1,8 +1,6 @@
 #!/usr/bin/env python3
 """Combines features of the mesh by seed, and compares Curule's chains and traffic with Consul's. See README.md."""
 
-from __future__ import annotations
-
 import argparse
 import subprocess
 import sys

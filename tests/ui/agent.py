@@ -1,7 +1,5 @@
 """A real agent for the browser tests, and what they register there."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

@@ -5,8 +5,6 @@
 Needs `playwright`, `axe-playwright-python` and `pyjwt[crypto]` from PyPI, and Chromium (CHROMIUM, or /usr/bin/chromium).
 """
 
-from __future__ import annotations
-
 import os
 import re
 import unittest

@@ -1,7 +1,5 @@
 """Two datacenters with ACLs, for tests of views that must not confuse them."""
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 from agent import ROOT, Agent

@@ -4,8 +4,6 @@
     CURULE_BIN=target/dist/curule python3 tests/ui/measure.py
 """
 
-from __future__ import annotations
-
 import os
 import statistics
 import sys

@@ -1,7 +1,5 @@
 """A shop's infrastructure as sample data: what the manual's screenshots show."""
 
-from __future__ import annotations
-
 import base64
 import json
 

@@ -4,8 +4,6 @@
 Needs what the browser tests need, and `pillow`.
 """
 
-from __future__ import annotations
-
 import datetime
 import io
 import os

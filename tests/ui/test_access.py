@@ -1,7 +1,5 @@
 """Access control: what is missing is named, and so is that there is none."""
 
-from __future__ import annotations
-
 import datetime
 import json
 

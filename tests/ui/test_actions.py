@@ -1,7 +1,5 @@
 """What changes something: it is confirmed once, and its result is reported."""
 
-from __future__ import annotations
-
 from browser import Tests
 from playwright.sync_api import expect
 

@@ -1,7 +1,5 @@
 """The timeline of a service, and what other pages say about health and its changes."""
 
-from __future__ import annotations
-
 import re
 
 from agent import ROOT

@@ -1,7 +1,5 @@
 """What is saved is what the user saw and chose."""
 
-from __future__ import annotations
-
 import base64
 import json
 import random

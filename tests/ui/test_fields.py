@@ -4,8 +4,6 @@ The tidy test keeps `crates/state/stored` equal to the stored types. Each of the
 in a table here, so a new field fails until a page shows it or `HARMLESS` says why none has to.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The history of keys, and keys with a TTL."""
 
-from __future__ import annotations
-
 from browser import Tests
 from playwright.sync_api import expect
 

@@ -1,7 +1,5 @@
 """Keys: read, edited, searched; nobody's change is lost."""
 
-from __future__ import annotations
-
 import re
 
 from browser import Tests

@@ -1,7 +1,5 @@
 """Long lists stay usable, since only the rows in sight are in the page."""
 
-from __future__ import annotations
-
 from browser import Tests
 from playwright.sync_api import expect
 

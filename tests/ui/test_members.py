@@ -1,7 +1,5 @@
 """The certificates of a managed cluster's members."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

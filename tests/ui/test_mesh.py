@@ -1,7 +1,5 @@
 """The views of the mesh and the overview, in two datacenters and with restricted tokens."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

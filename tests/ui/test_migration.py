@@ -1,7 +1,5 @@
 """The status of a live migration, on a recorded server that leads."""
 
-from __future__ import annotations
-
 import shutil
 import tarfile
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The audit log, scheduled backups, read replicas, and services of other agents."""
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 

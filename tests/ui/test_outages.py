@@ -1,7 +1,5 @@
 """A page says when its data may be old, although its blocking queries notice nothing. It needs no leader to show it."""
 
-from __future__ import annotations
-
 import os
 import signal
 

@@ -1,7 +1,5 @@
 """The UI behind real web servers with their default settings, below a path prefix."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import tempfile

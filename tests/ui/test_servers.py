@@ -1,7 +1,5 @@
 """The servers of a cluster: who leads, and what happens when one fails."""
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 from agent import Agent

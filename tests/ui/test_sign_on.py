@@ -1,7 +1,5 @@
 """Single sign-on against a real OpenID provider, in the UI and on the command line."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """No view says that things are fine when they are not, and none hides what grants access."""
 
-from __future__ import annotations
-
 import base64
 
 from agent import ROOT, Agent

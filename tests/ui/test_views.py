@@ -1,7 +1,5 @@
 """Every view, as it is read: by mouse, keyboard, screen reader and phone, while things change and agents fail."""
 
-from __future__ import annotations
-
 import re
 
 from browser import SECTIONS, Tests

@@ -131,7 +131,7 @@ fn copying_library() -> Result<PathBuf> {
 }
 
 fn python_with_zig() -> Result<PathBuf> {
-    Ok(absolute(python::environment("zig", &["cargo-zigbuild==0.24.1", "ziglang==0.17.1"], "ziglang")?)?)
+    Ok(absolute(python::environment("zig", &["cargo-zigbuild==0.25.1", "ziglang==0.17.1"], "ziglang")?)?)
 }
 
 fn add_standard_library(triple: &str) -> Result<()> {

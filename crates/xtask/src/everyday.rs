@@ -19,7 +19,7 @@ const PYTHON_PACKAGES: [&str; 6] = [
     "requests==2.34.2",
     "flask==3.1.3",
     "gunicorn==27.0.1",
-    "uvicorn==0.58.0",
+    "uvicorn==0.59.1",
     "dnspython==2.9.2",
 ];
 

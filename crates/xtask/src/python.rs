@@ -16,7 +16,7 @@ use crate::step::{agent_binary, run, succeeds};
 
 /// The clients: the environment's name and what is installed there.
 pub(crate) const CLIENTS: [(&str, &[&str]); 2] =
-    [("python-consul", &["python-consul==1.1.0", "requests"]), ("py-consul", &["py-consul==1.8.0", "requests"])];
+    [("python-consul", &["python-consul==1.1.0", "requests"]), ("py-consul", &["py-consul==1.9.0", "requests"])];
 
 /// The folder with the package `harness`.
 pub(crate) const SEARCH_PATH: &str = "tests";
@@ -152,7 +152,7 @@ fn flows(name: &str, python: &Path, folder: &str, start_agent: impl FnOnce(&Path
 }
 
 pub(crate) fn wheel_environment() -> Result<PathBuf> {
-    let packages = ["hatchling==1.27.0", "pytest==8.4.2", "pytest-xdist==3.8.0", "py-consul==1.8.0"];
+    let packages = ["hatchling==1.33.0", "pytest==9.2.0", "pytest-xdist==3.9.0", "py-consul==1.9.0"];
     environment("wheel", &packages, "hatchling, xdist, consul")
 }
 
@@ -188,7 +188,7 @@ pub(crate) fn envoy() -> Result<()> {
 /// Checks the Python programs, except those for the web UI.
 pub(crate) fn lint() -> Result<Job> {
     let python =
-        environment("lint", &["mypy==1.18.2", "ruff==0.14.0", "pytest==8.4.2", "hatchling==1.27.0"], "mypy, ruff")?;
+        environment("lint", &["mypy==2.5.0", "ruff==0.17.8", "pytest==9.2.0", "hatchling==1.33.0"], "mypy, ruff")?;
     let module = |arguments: &str| {
         let mut command = Command::new(&python);
         command.env("MYPYPATH", SEARCH_PATH).arg("-m").args(arguments.split(' '));
@@ -220,6 +220,10 @@ pub(crate) fn environment(name: &str, packages: &[&str], modules: &str) -> Resul
     if has && succeeds(Command::new(&python).args(["-c", &format!("import {modules}")])) {
         return Ok(python);
     }
+
+    let is_recent = succeeds(Command::new("python3").args(["-c", "import sys; assert sys.version_info >= (3, 15)"]));
+    ensure!(is_recent, "`python3` is missing or older than 3.15");
+
     let is_made = succeeds(Command::new("python3").args(["-m", "venv", "--clear"]).arg(&dir));
     ensure!(is_made, "`python3 -m venv` fails; run `sudo apt-get install python3-venv`");
     let install = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-cache-dir"];

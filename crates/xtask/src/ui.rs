@@ -13,10 +13,10 @@ use crate::step::{run, succeeds};
 
 const WEB: &str = "crates/ui/web";
 /// The tools that check the scripts, and an OpenID provider for the tests. Building the UI does not need them.
-const TOOLS: [&str; 4] = ["typescript@5.9.3", "eslint@9.39.1", "oidc-provider@9.16.1", "@types/node@22.18.0"];
+const TOOLS: [&str; 4] = ["typescript@7.1.2", "eslint@10.17.0", "oidc-provider@9.17.0", "@types/node@26.6.13"];
 const BROWSER: &str = "/usr/bin/chromium";
 const PACKAGES: [&str; 5] =
-    ["playwright==1.66.0", "axe-playwright-python==0.1.7", "mypy==1.18.2", "pillow==13.0.0", "pyjwt[crypto]==2.10.1"];
+    ["playwright==1.66.1", "axe-playwright-python==0.1.10", "mypy==2.5.0", "pillow==13.1.0", "pyjwt[crypto]==2.16.0"];
 const MODULES: &str = "playwright, axe_playwright_python, mypy, PIL, jwt, cryptography";
 const WEB_SERVERS: [(&str, &[&str]); 2] =
     [("nginx", &["nginx"]), ("apache2", &["apache2-bin", "libapr1", "libaprutil1"])];
@@ -58,8 +58,8 @@ fn lint_scripts() -> Job {
     scripts.args(["--project", WEB]);
 
     let mut provider = Command::new(tools.join("tsc"));
-    provider.args(["--noEmit", "--strict", "--allowJs", "--checkJs", "--module", "nodenext", "--target", "es2023"]);
-    provider.args(["--typeRoots", ".venv/web/node_modules/@types", "tests/ui/provider.mjs"]);
+    provider.args(["--noEmit", "--strict", "--allowJs", "--checkJs", "--module", "nodenext", "--target", "esnext"]);
+    provider.args(["--typeRoots", ".venv/web/node_modules/@types", "--types", "node", "tests/ui/provider.mjs"]);
 
     let mut lints = Command::new(tools.join("eslint"));
     lints.args(["--max-warnings=0", "--config", &format!("{WEB}/eslint.config.js"), WEB]);

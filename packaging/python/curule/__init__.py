@@ -1,7 +1,5 @@
 """Starts throw-away Curule agents. Use any client of Consul with them, such as py-consul."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

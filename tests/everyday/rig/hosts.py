@@ -87,7 +87,7 @@ class Host:
     def gets_answer(self, endpoint: str, path: str = "/") -> bool:
         try:
             return self.request(endpoint, path)[0] == 200
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return False
 
     def udp_socket(self) -> socket.socket:

@@ -51,7 +51,7 @@ class Group:
     follower: Follower
 
     @staticmethod
-    def start(site: Site, restart_seconds: list[float]) -> "Group":
+    def start(site: Site, restart_seconds: list[float]) -> Group:
         app = site.client("app")
         timeline = Timeline()
         instances = start_nginx(app, len(restart_seconds), timeline, INTERVAL)

@@ -1,14 +1,11 @@
 """Finds numbers that go down over time."""
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import TypeVar
 
 from history import Event, Read
 
-E = TypeVar("E", bound=Event)
 
-
-def with_highest_before(events: Sequence[E], number: Callable[[E], int]) -> Iterator[tuple[E, E]]:
+def with_highest_before[E: Event](events: Sequence[E], number: Callable[[E], int]) -> Iterator[tuple[E, E]]:
     """Each event, after the one with the highest number of those that had ended when it began."""
     ended = sorted(events, key=lambda event: event.call.end, reverse=True)
     highest: E | None = None

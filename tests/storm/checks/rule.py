@@ -14,7 +14,7 @@ class Rule:
     minimum: int
     exemption: Callable[[History], str] = lambda _: ""
 
-    def demands(self, condition: bool, violation: str) -> "Verdict":
+    def demands(self, condition: bool, violation: str) -> Verdict:
         return Verdict(self, "" if condition else violation)
 
 

@@ -1,7 +1,5 @@
 """Discovery at the client agents while all servers are down."""
 
-from __future__ import annotations
-
 import time
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Faults of Consul that Curule does not copy."""
 
-from __future__ import annotations
-
 import re
 
 from compare import Difference
@@ -179,8 +177,10 @@ RULES = [
         "body.…",
         "[…] | (missing)",
         "(missing) | […]",
-        lambda d: d.op.query.get("node-meta")
-        and re.search(r"\b(Node|Datacenter|Address|TaggedAddresses|ID)", d.op.query.get("filter", "")),
+        lambda d: (
+            d.op.query.get("node-meta")
+            and re.search(r"\b(Node|Datacenter|Address|TaggedAddresses|ID)", d.op.query.get("filter", ""))
+        ),
     ),
     Rule(
         "a transaction fails if it cannot store a record",

@@ -1,7 +1,5 @@
 """The differences in the mesh that `pairs.py` expects. The body of each operation holds the entries of the case."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from compare import Difference

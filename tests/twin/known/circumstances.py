@@ -1,7 +1,5 @@
 """What rules ask about a difference, and about the operations before it."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

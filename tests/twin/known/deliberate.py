@@ -1,7 +1,5 @@
 """Where Curule behaves differently by design. `side.py` drops the prefix `rpc error making call: `."""
 
-from __future__ import annotations
-
 import json
 import re
 

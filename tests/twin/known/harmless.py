@@ -1,7 +1,5 @@
 """Differences that a working program does not depend on."""
 
-from __future__ import annotations
-
 import json
 import re
 

@@ -1,7 +1,5 @@
 """Differences that are expected only if the subject has agents of Consul."""
 
-from __future__ import annotations
-
 from compare import Difference
 from known.better import WITH_CHECKS
 from known.circumstances import registrations

@@ -1,7 +1,5 @@
 """A rule accepts a difference only if its route, its field, both values and the circumstances fit."""
 
-from __future__ import annotations
-
 import enum
 import functools
 import json

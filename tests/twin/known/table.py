@@ -1,7 +1,5 @@
 """Prints the table of docs/consul/compatibility.md: `PYTHONPATH=.. python3 -m known.table` in tests/twin."""
 
-from __future__ import annotations
-
 from known import GROUPS, chains
 from known.rule import Rule
 

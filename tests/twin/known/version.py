@@ -1,7 +1,5 @@
 """Curule follows Consul 2.1, and the reference is 1.16."""
 
-from __future__ import annotations
-
 from compare import MISSING, Difference
 from known.circumstances import bodies, is_limited, mentions
 from known.rule import FILTERED, Effect, Rule, matches
