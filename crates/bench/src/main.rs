@@ -30,6 +30,9 @@ mod usage;
 mod watchers;
 
 use anyhow::{Result, bail};
+// Tests have another allocator, so Cargo would report this one as unused.
+#[cfg(test)]
+use mimalloc as _;
 
 /// The agent's allocator, since some benchmarks measure memory in this process.
 #[cfg(not(test))]

@@ -53,8 +53,8 @@ fn binary() -> PathBuf {
         return path.into();
     }
     let exe = std::env::current_exe().expect("a running test knows its executable");
-    // Programs are in target/<profile>, tests in target/<profile>/deps.
-    let beside = exe.ancestors().skip(1).take(2).map(|dir| dir.join("curule")).find(|path| path.exists());
+    // Programs are in target/<profile>, tests in target/<profile>/build/<crate>/<hash>/out.
+    let beside = exe.ancestors().skip(1).take(5).map(|dir| dir.join("curule")).find(|path| path.is_file());
     beside.expect("curule is not built: run `cargo build -p curule`, or set CURULE_BIN or CONFORMANCE_HTTP")
 }
 
