@@ -18,5 +18,5 @@ pub use crate::cidr::Cidr;
 pub use crate::number::{
     NumberError, parse_bool, parse_decimal, parse_float, parse_int, parse_signed_decimal, parse_uint,
 };
-pub use crate::quote::{quote, quote_byte, quote_bytes, unquote};
+pub use crate::quote::{is_printable, quote, quote_byte, quote_bytes, unquote};
 pub use crate::reason::reason;

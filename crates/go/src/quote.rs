@@ -3,6 +3,8 @@
 use std::fmt::Write as _;
 use std::str::Chars;
 
+use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory as _};
+
 /// Text in double quotes as `%q` prints it.
 #[must_use]
 pub fn quote(text: &str) -> String {
@@ -55,14 +57,14 @@ fn push_quoted(out: &mut String, letter: char, delimiter: char) {
     };
 }
 
-/// Whether Go prints the character as it is: letters, marks, numbers, punctuation and symbols. Rust's tables agree.
-fn is_printable(letter: char) -> bool {
+/// Whether Go prints the character as it is: letters, marks, numbers, punctuation and symbols.
+#[must_use]
+pub fn is_printable(letter: char) -> bool {
     if letter.is_ascii() {
         return !letter.is_ascii_control();
     }
-    // Rust escapes a combining mark unless it follows another letter.
-    let text = String::from_iter(['a', letter]);
-    text.escape_debug().skip(1).eq([letter])
+
+    !matches!(letter.general_category_group(), GeneralCategoryGroup::Separator | GeneralCategoryGroup::Other)
 }
 
 /// The value of a string literal, which is given with its backquotes or double quotes. `None` if Go's `strconv.Unquote`

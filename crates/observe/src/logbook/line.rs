@@ -175,7 +175,7 @@ fn escaped(value: &str, quotes: bool) -> String {
     for c in value.chars() {
         match c {
             '"' if quotes => text.push_str("\\\""),
-            _ if is_print(c) => text.push(c),
+            _ if go::is_printable(c) => text.push(c),
             '\u{7}' => text.push_str("\\a"),
             '\u{8}' => text.push_str("\\b"),
             '\u{c}' => text.push_str("\\f"),
@@ -194,16 +194,6 @@ fn escaped(value: &str, quotes: bool) -> String {
         }
     }
     text
-}
-
-/// Whether a character can be seen (or is the plain space).
-fn is_print(c: char) -> bool {
-    match c {
-        ' '..='~' => true,
-        _ if c.is_control() || c.is_whitespace() => false,
-        // The standard library escapes unprintable characters by their code point.
-        _ => !c.escape_debug().to_string().starts_with("\\u"),
-    }
 }
 
 /// RFC 3339 in UTC with that many digits of the second.

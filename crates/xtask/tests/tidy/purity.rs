@@ -21,6 +21,7 @@ const LIBRARIES: &[&str] = &[
     "blake2",
     "bytes",
     "crc32fast",
+    "digest-io",
     "fastcdc",
     "flate2",
     "hex",
@@ -48,6 +49,7 @@ const LIBRARIES: &[&str] = &[
     // Only for streams.
     "tar",
     "thiserror",
+    "unicode-properties",
     "weezl",
     "x509-parser",
     "yasna",
