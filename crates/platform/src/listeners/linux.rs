@@ -24,7 +24,7 @@ impl Listeners {
         let socket = Socket::new(NETLINK_SOCK_DIAG)?;
         socket.bind_auto()?;
         socket.connect(&netlink_sys::SocketAddr::new(0, 0))?;
-        Ok(Listeners { socket, datagram: Vec::with_capacity(DATAGRAM_BYTES) })
+        Ok(Listeners { socket, datagram: vec![0; DATAGRAM_BYTES] })
     }
 
     /// After an error, open a new one: a part of the response may be left.
@@ -41,9 +41,8 @@ impl Listeners {
         self.socket.send(&encode(request), 0)?;
 
         for _ in 0..DATAGRAMS_MAX {
-            self.datagram.clear();
-            self.socket.recv(&mut self.datagram, 0)?;
-            if read_datagram(&self.datagram, found)? {
+            let length = self.socket.recv(&mut self.datagram, 0)?;
+            if read_datagram(&self.datagram[..length], found)? {
                 return Ok(());
             }
         }
