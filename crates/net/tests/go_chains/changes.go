@@ -128,7 +128,7 @@ func name(tag byte) string {
 	switch tag {
 	case ipTag:
 		// No constraint covers the second one, because Curule is stricter there.
-		return der(tag, packed(pick(address(), address(), address(), "::ffff:203.0.113.1")))
+		return der(tag, packed(address()))
 	case uriTag:
 		host := pick(domain(), domain(), domain(), pick("10.0.0.1", "[::1]"))
 		return der(tag, "spiffe://", when(oneIn(5), "corp.test@"), host, when(oneIn(5), ":1"), "/web")
@@ -181,7 +181,7 @@ func subtree(tag byte, isExcluded bool) string {
 
 	networks := []string{"10.0.0.0/8", "10.0.0.0/16", "9.0.0.0/8", "192.0.2.1/32", "fd00::/8"}
 	if !isExcluded {
-		networks = append(networks, "10.1.2.3/8", "0.0.0.0/0", "::/0", "::ffff:0.0.0.0/96")
+		networks = append(networks, "10.1.2.3/8", "0.0.0.0/0", "::/0")
 	}
 	network := netip.MustParsePrefix(pick(networks...))
 	return seq(der(tag, string(network.Addr().AsSlice()), string(net.CIDRMask(network.Bits(), network.Addr().BitLen()))))

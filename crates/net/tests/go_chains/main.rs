@@ -1,5 +1,7 @@
 //! Compares our verifier with Go's `crypto/x509`, on the chains that the Go program in this folder generates.
 //!
+//! No certificate here has an IPv4-mapped address. Go refuses those, but Consul 1.16 and our verifier accept them.
+//!
 //! `CHAINS_SEED` selects other chains, and `CHAINS_COUNT` sets their number.
 
 #![expect(clippy::disallowed_methods, reason = "a test may wait for a program")]

@@ -25,7 +25,7 @@ use crate::tls::{PemIdentity, certificates, configs, io_error_text, provider};
 
 type Made = CertifiedIssuer<'static, KeyPair>;
 
-fn made(name: &str, issuer: Option<&Made>, change: fn(&mut CertificateParams)) -> Made {
+fn made(name: &str, issuer: Option<&Made>, change: impl FnOnce(&mut CertificateParams)) -> Made {
     let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
     params.distinguished_name.push(DnType::CommonName, name);
     change(&mut params);
@@ -149,6 +149,22 @@ fn an_excluded_address_is_also_refused_in_the_form_of_ipv6() {
 
     check(&root.pem(), &made("peer", Some(&root), leaf).pem(), true);
     check(&root.pem(), &peer.pem(), false);
+}
+
+#[test]
+fn an_ipv4_mapped_address_is_accepted_only_by_a_network_of_that_form() {
+    for (network, is_accepted) in [("::ffff:0.0.0.0/96", true), ("::/0", false)] {
+        let root = made("root", None, |params| {
+            let permitted_subtrees = vec![GeneralSubtree::IpAddress(network.parse().unwrap())];
+            authority(params);
+            params.name_constraints = Some(NameConstraints { permitted_subtrees, excluded_subtrees: Vec::new() });
+        });
+        let peer = made("peer", Some(&root), |params| {
+            params.subject_alt_names.push(SanType::IpAddress("::ffff:10.0.0.1".parse().unwrap()));
+        });
+
+        check(&root.pem(), &peer.pem(), is_accepted);
+    }
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! One certificate (RFC 5280, 4.1), and the rules that need no other.
 
-use super::der::{Bits, Element, FIELD, INTEGER, NESTED, Reader, SEQUENCE, SET, ascii};
+use super::der::{
+    BITS, BOOLEAN, Bits, Element, FIELD, GENERALIZED_TIME, INTEGER, NESTED, OID, Reader, SEQUENCE, SET, UTC_TIME, ascii,
+};
 use super::extensions::Extensions;
 use super::key::{Algorithm, Key};
 use super::{Fault, Purpose, Refusal};
@@ -159,8 +161,8 @@ fn extension_list(mut fields: Reader<'_>, version: i64) -> Option<Reader<'_>> {
     Some(Reader::default())
 }
 
-/// The value of an attribute. It may have only the characters of its type of string.
-fn text(&Element { tag, content, .. }: &Element<'_>) -> Option<String> {
+/// The value of an attribute. It may have only the characters of its type of string. Other types have no text.
+fn text(&Element { tag, content, whole }: &Element<'_>) -> Option<String> {
     const UTF8: u8 = 12;
     const NUMERIC: u8 = 18;
     const PRINTABLE: u8 = 19;
@@ -181,6 +183,18 @@ fn text(&Element { tag, content, .. }: &Element<'_>) -> Option<String> {
         TELETEX => Some(content.iter().copied().map(char::from).collect()),
         IA5 => only(|_| true),
         BMP => content.chunks(2).map(wide).collect(),
-        _ => None,
+        _ => is_well_formed(tag, Reader(whole)).then(String::new),
+    }
+}
+
+/// Go checks only values of these types, and accepts all others.
+fn is_well_formed(tag: u8, mut value: Reader<'_>) -> bool {
+    match tag {
+        BOOLEAN => value.flag().is_some(),
+        INTEGER => value.number(INTEGER).is_some(),
+        BITS => value.bits().is_some(),
+        OID => value.oid().is_some(),
+        UTC_TIME | GENERALIZED_TIME => value.time().is_some(),
+        _ => true,
     }
 }

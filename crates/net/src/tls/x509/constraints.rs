@@ -23,7 +23,6 @@ struct Subtrees<'a> {
     uris: Vec<&'a str>,
     email_domains: Vec<&'a str>,
     mailboxes: Vec<Mailbox<'a>>,
-    /// Sorted by their addresses as written.
     networks: Vec<IpNet>,
     count: usize,
     has_unknown_kind: bool,
@@ -57,16 +56,11 @@ impl<'a> Constraints<'a> {
 
     fn allows_address(&self, address: IpAddr) -> bool {
         let plain = address.to_canonical();
-        let family = self.permitted.networks.iter().filter(|network| network.addr().is_ipv4() == address.is_ipv4());
 
-        // Compat: Go lets a network such as 10.1.2.3/8 begin at that address, unless it is the lowest one.
-        let begun = family.enumerate().filter(|(rank, network)| *rank == 0 || network.addr() <= address);
-        // Compat: a network within ::ffff:0:0/96 ends those that began before it, and only it has such addresses.
-        let is_permitted = begun.fold(false, |is_inside, (_, network)| {
-            let is_same_form = network.addr().to_canonical().is_ipv4() == plain.is_ipv4();
-            is_same_form && (is_inside || network.contains(&address))
-        });
-        // Both forms of an IPv4 address match the same host, so neither may evade an exclusion. Go lets one pass.
+        // Only a network within ::ffff:0:0/96 permits the IPv6 form of an IPv4 address.
+        let is_same_form = |network: &IpNet| network.addr().to_canonical().is_ipv4() == plain.is_ipv4();
+        let is_permitted = self.permitted.networks.iter().any(|it| is_same_form(it) && it.contains(&address));
+        // Both forms of an IPv4 address match the same host, so neither may evade an exclusion.
         let is_excluded = self.excluded.networks.iter().any(|it| it.contains(&address) || it.contains(&plain));
 
         (is_permitted || self.permitted.networks.is_empty()) && !is_excluded
@@ -106,7 +100,6 @@ impl<'a> Subtrees<'a> {
             }
         }
 
-        trees.networks.sort_by_key(|network| (network.addr(), network.prefix_len()));
         Some(trees)
     }
 }

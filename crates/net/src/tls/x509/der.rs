@@ -17,10 +17,10 @@ pub(super) const NESTED: u8 = 0xa0;
 /// The whole element.
 pub(super) const NULL: &[u8] = &[0x05, 0];
 
-const BOOLEAN: u8 = 0x01;
-const BITS: u8 = 0x03;
-const UTC_TIME: u8 = 0x17;
-const GENERALIZED_TIME: u8 = 0x18;
+pub(super) const BOOLEAN: u8 = 0x01;
+pub(super) const BITS: u8 = 0x03;
+pub(super) const UTC_TIME: u8 = 0x17;
+pub(super) const GENERALIZED_TIME: u8 = 0x18;
 /// These bits announce a tag of several bytes, which certificates do not have.
 const LONG_TAG: u8 = 0x1f;
 

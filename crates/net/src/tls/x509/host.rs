@@ -17,7 +17,7 @@ pub(in crate::tls) fn check_host(certificate: &Certificate<'_>, host: &str) -> R
         if addresses.contains(&wanted.to_canonical()) {
             return Ok(());
         }
-        mismatch(&addresses, bare, Fault::NoAddresses)
+        mismatch(&addresses, &wanted.to_canonical().to_string(), Fault::NoAddresses)
     } else {
         if names.dns.iter().any(|name| covers(name, host)) {
             return Ok(());

@@ -74,7 +74,7 @@ impl<'a> Mailbox<'a> {
         };
 
         let is_bad = if is_quoted { user.contains(['\0', '\n', '\r']) } else { user.split('.').any(str::is_empty) };
-        (!is_bad && is_domain(domain)).then_some(Mailbox { user, domain })
+        (!is_bad && is_domain(domain) && !domain.contains('@')).then_some(Mailbox { user, domain })
     }
 }
 
