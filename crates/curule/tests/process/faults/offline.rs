@@ -656,6 +656,7 @@ fn a_restarted_agent_rereads_its_own_token_without_a_lookup() {
     };
     allow_nodes("");
     let (home, agent) = client("c1", &acl, &servers);
+    wait_until("it has joined", || agent.get("/v1/status/leader").send().code == 200);
     wait_until("both are found", || by_dns(&agent, "web.service.consul") == "12");
     await_saved(&home, 1);
 
