@@ -32,11 +32,16 @@ class StartError(RuntimeError):
 
 def binary() -> Path:
     """The command that was installed with this module. It need not be on the PATH."""
+    name = "curule.exe" if sys.platform == "win32" else "curule"
+
+    # `pip install --target` moves the command, but records its usual path.
+    moved = Path(__file__).parents[1] / "bin" / name
+    if moved.is_file():
+        return moved.resolve()
+
     for file in metadata.files("curule") or []:
-        if file.name in ("curule", "curule.exe"):
-            # `pip install --target` moves the command, but records its usual path.
-            moved = Path(__file__).parents[1] / "bin" / file.name
-            return (moved if moved.is_file() else Path(str(file.locate()))).resolve()
+        if file.name == name:
+            return Path(str(file.locate())).resolve()
 
     raise FileNotFoundError("the package curule has no command; install it again")
 
