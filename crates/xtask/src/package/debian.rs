@@ -41,6 +41,14 @@ pub(super) fn libraries(binary: &Path) -> Result<String> {
     // dpkg-shlibdeps only runs in a source package.
     let source = Tree::new()?;
     source.write("debian/control", "Source: curule\n", FILE)?;
-    let line = output(Command::new("dpkg-shlibdeps").arg("-O").arg(binary).current_dir(source.path("")))?;
+
+    let mut search = Command::new("dpkg-shlibdeps");
+    search.args(["-O", &format!("-l{}", library_dir())]).arg(binary).current_dir(source.path(""));
+    let line = output(&mut search)?;
     Ok(line.trim_start_matches("shlibs:Depends=").to_owned())
+}
+
+/// Where Debian's own libraries are. A compiler from another source may put its `libgcc_s` before them.
+pub(super) fn library_dir() -> String {
+    format!("/lib/{}-linux-gnu", std::env::consts::ARCH)
 }

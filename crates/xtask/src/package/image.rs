@@ -83,7 +83,7 @@ fn programs(binary: &Path) -> Result<Tree> {
     // `ldd` fails for a static program, such as the BusyBox of Ubuntu Server.
     let all = PROGRAMS.map(Path::new).into_iter().chain([binary]);
     let dynamic = all.filter(|program| succeeds(Command::new("ldd").arg(program)));
-    let linked = output(Command::new("ldd").args(dynamic))?;
+    let linked = output(Command::new("ldd").env("LD_LIBRARY_PATH", super::debian::library_dir()).args(dynamic))?;
     let libraries = linked.split_whitespace().filter(|word| word.starts_with('/') && !word.ends_with(':'));
     let files: BTreeSet<&str> = libraries.chain(PROGRAMS).collect();
     for file in &files {
