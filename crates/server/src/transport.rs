@@ -486,7 +486,7 @@ mod tests {
     use state::State;
 
     use super::RaftSender;
-    use crate::{Inbox, QUEUE_BYTES_MAX, Request};
+    use crate::inbox::{Inbox, QUEUE_BYTES_MAX, Request};
 
     #[tokio::test]
     async fn snapshot_result_is_reported_when_the_queue_is_full() {
