@@ -40,7 +40,11 @@ impl Source {
 
     /// The lines before its test module, numbered from 1, without comments.
     pub(crate) fn code_lines(&self) -> impl Iterator<Item = (usize, &str)> {
-        let end = self.text.find("#[cfg(test)]\nmod ").unwrap_or(self.text.len());
+        // `mod tests;` stands among the declarations, above the code.
+        let has_body = |at: &usize| self.text[*at..].lines().nth(1).is_some_and(|line| line.ends_with('{'));
+        let mut modules = self.text.match_indices("#[cfg(test)]\nmod ").map(|(at, _)| at);
+        let end = modules.find(has_body).unwrap_or(self.text.len());
+
         let numbered = self.text[..end].lines().enumerate();
         numbered.map(|(at, line)| (at + 1, line.split("//").next().unwrap_or_default()))
     }
