@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use go::quote;
+use go::{Case as _, quote};
 
 /// A resource that ACL rules can apply to (ACL rules reference, "Rule specification").
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -140,7 +140,7 @@ impl<'a> Need<'a> {
             "session" => Resource::Session(segment),
             _ => return Err(format!("Invalid ACL resource requested: {}", quote(resource))),
         };
-        match (of, access.to_lowercase().as_str()) {
+        match (of, access.lower_case().as_str()) {
             (_, "read") => Ok(Need::read(of)),
             (_, "write") => Ok(Need::write(of)),
             (Resource::Key(_), "list") => Ok(Need::list(of)),

@@ -14,6 +14,7 @@ use cluster::route::follow::{Failure, Follow};
 use cluster::rpc::RpcQuery;
 use cluster::{Backoff, Cluster, Error, LocalServer};
 use futures_util::future::BoxFuture;
+use go::Case as _;
 use server::{QueryResult, ReadMode, ReadOptions, Server};
 use state::catalog::{
     CatalogGatewayServices, CatalogServiceList, CompoundName, DumpQuery, InternalServiceDump, InternalServiceGateways,
@@ -161,7 +162,7 @@ impl Source {
             }
             Input::Instances { service } => self.block(HealthServiceNodes(of(service, false)), Content::Instances),
             Input::ProxylessInstances { service, is_mesh, .. } => {
-                self.discover(HealthServiceNodes(of(service.to_lowercase(), is_mesh)), Content::Instances)
+                self.discover(HealthServiceNodes(of(service.lower_case(), is_mesh)), Content::Instances)
             }
             Input::ProxylessChain { service } => {
                 let query = DiscoveryChainGet::new(&service, &self.agent.settings().datacenter, Overrides::default());

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use go::Case as _;
 use net::blocking::Lane;
 use object_store::aws::AmazonS3Builder;
 use object_store::azure::MicrosoftAzureBuilder;
@@ -107,7 +108,7 @@ impl Bucket {
         let mut storage = GoogleCloudStorageBuilder::new();
         for (name, value) in std::env::vars_os() {
             let key = name.to_str().filter(|name| name.starts_with("GOOGLE_"));
-            if let (Some(key), Some(value)) = (key.and_then(|key| key.to_lowercase().parse().ok()), value.to_str()) {
+            if let (Some(key), Some(value)) = (key.and_then(|key| key.lower_case().parse().ok()), value.to_str()) {
                 storage = storage.with_config(key, value);
             }
         }

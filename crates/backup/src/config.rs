@@ -5,6 +5,7 @@
 use std::path::PathBuf;
 
 use discover::aws::{Access, Credentials};
+use go::Case as _;
 use net::blocking::Lane;
 use serde::Deserialize;
 use wire::duration::GoDuration;
@@ -170,7 +171,7 @@ impl Aws {
 impl Azure {
     /// The domain of the storage, and the URL that issues tokens.
     pub(crate) fn cloud(&self) -> Result<(&'static str, &'static str), String> {
-        match self.environment.to_uppercase().as_str() {
+        match self.environment.upper_case().as_str() {
             "" | "AZUREPUBLICCLOUD" => Ok(("core.windows.net", "https://login.microsoftonline.com")),
             "AZURECHINACLOUD" => Ok(("core.chinacloudapi.cn", "https://login.chinacloudapi.cn")),
             "AZUREUSGOVERNMENTCLOUD" => Ok(("core.usgovcloudapi.net", "https://login.microsoftonline.us")),

@@ -55,7 +55,7 @@ impl Names {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
             runtime.block_on(async { tokio::time::timeout(WAIT, self.ask(&client)).await.ok()? })
         };
-        let is_plain = |name: &String| name.chars().all(|c| c.is_alphanumeric() || "-_./@+,".contains(c));
+        let is_plain = |name: &String| name.chars().all(|c| go::is_alphanumeric(c) || "-_./@+,".contains(c));
         ask().unwrap_or_default().into_iter().filter(is_plain).collect()
     }
 

@@ -1,5 +1,6 @@
 //! What a mistyped command or flag may mean.
 
+use go::Case as _;
 use go::flags::{Fault, Flag};
 
 /// The closest of the known words, if it is close.
@@ -7,7 +8,7 @@ pub(crate) fn closest<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> O
     let distance_max = if word.len() < 6 { 1 } else { 2 };
     let similar = known.filter(|other| other.len().abs_diff(word.len()) <= distance_max);
 
-    let (distance, closest) = similar.map(|other| (strsim::osa_distance(&word.to_lowercase(), other), other)).min()?;
+    let (distance, closest) = similar.map(|other| (strsim::osa_distance(&word.lower_case(), other), other)).min()?;
     (distance <= distance_max).then_some(closest)
 }
 

@@ -4,6 +4,7 @@ use cli::{ServiceDefinitions, ToValidate};
 use config::definition::Definition;
 use config::runtime::Runtime;
 use config::{Flags, Loaded, Sources};
+use go::Case as _;
 use local::check::definition::CheckDefinition;
 use local::service::ServiceDefinition;
 use serde_json::Value;
@@ -148,9 +149,9 @@ pub(crate) fn require_runnable_checks(runtime: &Runtime, is_first_start: bool) -
     }
 
     // A check may also belong to a sidecar, or to a service that an earlier run has stored.
-    let ids: Vec<_> = services.iter().map(|service| service.node_service().id.to_lowercase()).collect();
+    let ids: Vec<_> = services.iter().map(|service| service.node_service().id.lower_case()).collect();
     let is_unknown = |id: &String| {
-        let id = id.to_lowercase();
+        let id = id.lower_case();
         !id.is_empty()
             && !ids.iter().any(|own| [id.as_str(), id.trim_end_matches("-sidecar-proxy")].contains(&own.as_str()))
     };
@@ -170,7 +171,7 @@ fn status_fault(written: &str) -> Option<String> {
 
 /// The initial status of a check. Compat: an invalid status is not fatal; the check starts as critical.
 fn status(written: &str) -> String {
-    let lower = written.to_lowercase();
+    let lower = written.lower_case();
     if matches!(lower.as_str(), "" | "passing" | "warning" | "critical") { lower } else { "critical".to_owned() }
 }
 

@@ -7,6 +7,7 @@ use std::io;
 use std::path::Path;
 
 use config::Runtime;
+use go::Case as _;
 use sha2::{Digest as _, Sha512};
 
 /// Length of a UUID in its usual form, the only one that is accepted.
@@ -28,7 +29,7 @@ pub(crate) fn determine(configured: &str, data_dir: Option<&Path>, fresh: fn() -
         return Err(io::Error::other(format!("specified NodeID is invalid: {reason}")));
     }
     let Some(dir) = data_dir else {
-        return Ok(if configured.is_empty() { fresh() } else { configured.to_lowercase() });
+        return Ok(if configured.is_empty() { fresh() } else { configured.lower_case() });
     };
     platform::files::create_own_dirs(dir)
         .map_err(|error| io::Error::other(format!("mkdir {}: {}", dir.display(), go::reason(&error))))?;
@@ -36,12 +37,12 @@ pub(crate) fn determine(configured: &str, data_dir: Option<&Path>, fresh: fn() -
     let fault =
         |what: &str, error: &io::Error| io::Error::other(format!("{what} {}: {}", path.display(), go::reason(error)));
     if !configured.is_empty() {
-        let id = configured.to_lowercase();
+        let id = configured.lower_case();
         agent::node::persist::write_private(&path, id.as_bytes()).map_err(|error| fault("write", &error))?;
         return Ok(id);
     }
     match fs::read_to_string(&path) {
-        Ok(kept) if uuid::Uuid::parse_str(kept.trim()).is_ok() => Ok(kept.trim().to_lowercase()),
+        Ok(kept) if uuid::Uuid::parse_str(kept.trim()).is_ok() => Ok(kept.trim().lower_case()),
         Ok(_) => Err(io::Error::other(format!("{} holds no node id; remove it to get a new one", path.display()))),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let id = fresh();
@@ -62,7 +63,7 @@ pub(crate) fn restore(data_dir: &Path, id: &str) -> io::Result<()> {
 pub(crate) fn of_host() -> String {
     let host_id = platform::host::Host::collect().host.map(|host| host.host_id).filter(|id| !id.is_empty());
     let Some(host_id) = host_id else { return random() };
-    let digest = Sha512::digest(host_id.to_lowercase());
+    let digest = Sha512::digest(host_id.lower_case());
     uuid::Uuid::from_bytes(std::array::from_fn(|at| digest[at])).to_string()
 }
 

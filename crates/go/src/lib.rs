@@ -1,5 +1,5 @@
 //! Go-compatible parsing and formatting of quoted strings, numbers, bools, durations, networks, flags and operating
-//! system errors.
+//! system errors. Also letter case and classes of characters that do not depend on the compiler.
 //!
 //! Users see these strings in responses, in errors and on the command line, and programs compare them.
 //!
@@ -13,10 +13,12 @@ pub mod flags;
 mod number;
 mod quote;
 mod reason;
+mod unicode;
 
 pub use crate::cidr::Cidr;
 pub use crate::number::{
     NumberError, parse_bool, parse_decimal, parse_float, parse_int, parse_signed_decimal, parse_uint,
 };
-pub use crate::quote::{is_printable, quote, quote_byte, quote_bytes, unquote};
+pub use crate::quote::{quote, quote_byte, quote_bytes, unquote};
 pub use crate::reason::reason;
+pub use crate::unicode::{Case, is_alphabetic, is_alphanumeric, is_numeric, is_printable, lower_case_of};

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::str::Chars;
 
-use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory as _};
+use crate::is_printable;
 
 /// Text in double quotes as `%q` prints it.
 #[must_use]
@@ -55,16 +55,6 @@ fn push_quoted(out: &mut String, letter: char, delimiter: char) {
             code => write!(out, "\\U{code:08x}"),
         },
     };
-}
-
-/// Whether Go prints the character as it is: letters, marks, numbers, punctuation and symbols.
-#[must_use]
-pub fn is_printable(letter: char) -> bool {
-    if letter.is_ascii() {
-        return !letter.is_ascii_control();
-    }
-
-    !matches!(letter.general_category_group(), GeneralCategoryGroup::Separator | GeneralCategoryGroup::Other)
 }
 
 /// The value of a string literal, which is given with its backquotes or double quotes. `None` if Go's `strconv.Unquote`

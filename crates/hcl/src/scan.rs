@@ -116,7 +116,7 @@ impl<'a> Scanner<'a> {
     fn token(&mut self, first: char) -> TokenKind {
         match first {
             c if is_letter(c) => {
-                self.take_while(|c| is_letter(c) || is_digit(c) || c == '-' || c == '.');
+                self.take_while(|c| is_letter(c) || go::is_numeric(c) || c == '-' || c == '.');
                 if self.peek().is_none() {
                     self.take();
                 }
@@ -257,7 +257,7 @@ impl<'a> Scanner<'a> {
         if self.peek() == Some('-') {
             self.take();
         }
-        self.take_while(|c| is_letter(c) || is_digit(c));
+        self.take_while(|c| is_letter(c) || go::is_numeric(c));
         let anchor = &self.text[start..self.offset];
         match self.take() {
             None => return self.note("heredoc not terminated"),
@@ -337,11 +337,7 @@ impl<'a> Scanner<'a> {
 }
 
 fn is_letter(c: char) -> bool {
-    c == '_' || c.is_alphabetic()
-}
-
-fn is_digit(c: char) -> bool {
-    c.is_ascii_digit() || !c.is_ascii() && c.is_numeric()
+    c == '_' || go::is_alphabetic(c)
 }
 
 fn is_posix_space(c: char) -> bool {

@@ -2,6 +2,7 @@
 //!
 //! Invariants: `entries` keeps the order and the repetitions of the text. Labels of a block are nested objects with
 //! one entry each.
+use go::Case as _;
 
 /// A 1-based line and column. Columns count characters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -113,5 +114,5 @@ impl Value {
 
 /// Whether two keys are the same key. Compat: Consul folds case (`Name`, `name`, `NAME`).
 pub fn same_key(a: &str, b: &str) -> bool {
-    a == b || a.eq_ignore_ascii_case(b) || (!a.is_ascii() || !b.is_ascii()) && a.to_lowercase() == b.to_lowercase()
+    a == b || a.eq_ignore_ascii_case(b) || (!a.is_ascii() || !b.is_ascii()) && a.lower_case() == b.lower_case()
 }

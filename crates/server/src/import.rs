@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use disk::ImportNote;
+use go::Case as _;
 use replica::{Configuration, LogStore, SnapshotMeta, StoreError, codec};
 use state::State;
 use state::snapshot::Record;
@@ -42,7 +43,7 @@ impl ConsulServer {
         let servers: BTreeMap<_, _> = raft.replayed.state.records().filter_map(server_address).collect();
         let path = data_dir.join("node-id");
         let node_id = match fs::read_to_string(&path) {
-            Ok(id) => Some(id.trim().to_lowercase()),
+            Ok(id) => Some(id.trim().lower_case()),
             // Consul does not store an ID that is configured.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 servers.keys().next().filter(|_| servers.len() == 1).cloned()
@@ -145,5 +146,5 @@ fn server_address(record: Record) -> Option<(String, String)> {
     let Record::Register(node) = record else { return None };
     let service = node.service.as_ref().filter(|service| service.id == "consul" && node.peer_name.is_empty())?;
     let address = std::net::SocketAddr::new(node.address.parse().ok()?, service.port.try_into().ok()?);
-    Some((node.id.to_lowercase(), address.to_string()))
+    Some((node.id.lower_case(), address.to_string()))
 }

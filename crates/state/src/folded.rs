@@ -8,6 +8,8 @@ use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
+use go::Case as _;
+
 use crate::byte_map;
 
 /// A name or an ID in lower case.
@@ -17,7 +19,7 @@ pub struct Folded(Arc<str>);
 impl From<&str> for Folded {
     fn from(name: &str) -> Self {
         if name.bytes().any(|byte| byte.is_ascii_uppercase() || !byte.is_ascii()) {
-            Folded(name.to_lowercase().into())
+            Folded(name.lower_case().into())
         } else {
             Folded(name.into())
         }

@@ -370,7 +370,7 @@ fn member<'m>(
     aliases: bool,
 ) -> Option<(&'m String, &'m Value)> {
     fn folded(text: &str, skipped: Option<char>) -> impl Iterator<Item = char> {
-        text.chars().filter(move |c| Some(*c) != skipped).flat_map(char::to_lowercase)
+        text.chars().filter(move |c| Some(*c) != skipped).flat_map(go::lower_case_of)
     }
     let find = |skipped| members.iter().find(|(key, _)| folded(key, skipped).eq(folded(field, skipped)));
     members.get_key_value(field).or_else(|| find(None)).or_else(|| aliases.then(|| find(Some('_'))).flatten())

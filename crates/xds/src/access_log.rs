@@ -1,5 +1,6 @@
 //! Envoy's access logs, as `AccessLogs` of a proxy or of `proxy-defaults` configures them.
 
+use go::Case as _;
 use serde_json::{Map, Value, json};
 use state::catalog::AccessLogs;
 use state::config_entry::envoy_rules;
@@ -46,7 +47,7 @@ fn format(logs: &AccessLogs) -> Result<Value, String> {
         let line = format!("{}\n", logs.text_format.trim_end_matches('\n'));
         return Ok(json!({"text_format_source": {"inline_string": line}}));
     } else {
-        let operators = OPERATORS.split(' ').map(|name| (name.to_owned(), format!("%{}%", name.to_uppercase()).into()));
+        let operators = OPERATORS.split(' ').map(|name| (name.to_owned(), format!("%{}%", name.upper_case()).into()));
         operators.chain(HEADERS.map(|(name, header)| (name.to_owned(), header.into()))).collect()
     };
     Ok(json!({"json_format": fields}))

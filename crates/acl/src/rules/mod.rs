@@ -12,7 +12,7 @@ mod tests;
 
 use std::fmt;
 
-use go::{quote, quote_bytes};
+use go::{Case as _, quote, quote_bytes};
 use sha2::{Digest as _, Sha256};
 
 /// The access that a rule grants.
@@ -53,7 +53,7 @@ impl ParsedLevel {
 
     /// Parses a level, ignoring case.
     fn parse(word: &str) -> Option<ParsedLevel> {
-        let level = match word.to_lowercase().as_str() {
+        let level = match word.lower_case().as_str() {
             "deny" => Level::Deny,
             "read" => Level::Read,
             "list" => Level::List,

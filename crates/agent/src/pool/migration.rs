@@ -6,6 +6,7 @@ use std::time::Duration;
 use cluster::Features;
 use cluster::features::migration::{ConsulServer, Pool};
 use futures_util::future::join_all;
+use go::Case as _;
 use gossip::serf::consul::{self, Migrating};
 use gossip::serf::member::{Member, MemberStatus};
 use server::Stage;
@@ -64,7 +65,7 @@ fn pool(members: &[Member]) -> Pool {
     let mut pool = Pool::default();
     for member in members.iter().filter(|member| member.status != MemberStatus::Left) {
         let is_alive = member.status != MemberStatus::Failed;
-        pool.alive.extend(is_alive.then(|| member.name.to_lowercase()));
+        pool.alive.extend(is_alive.then(|| member.name.lower_case()));
         match consul::any_server(member) {
             Some(server) if runs_consul(member) => pool.consul.push(ConsulServer {
                 id: server.id,

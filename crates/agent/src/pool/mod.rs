@@ -29,6 +29,7 @@ use std::time::Duration;
 
 use cluster::route::servers::Pin;
 use futures_util::FutureExt as _;
+use go::Case as _;
 use gossip::io::Peer;
 use gossip::memberlist;
 use gossip::serf::consul::{self, AgentTags, Migrating, PoolKind, ServerTags};
@@ -473,7 +474,7 @@ impl Agent {
         let mut faults = String::new();
         for (pool, name, kind) in here.into_iter().chain(self.pool(true).map(|pool| (pool, there, "WAN"))) {
             // Compat: the lookup ignores case, but the removal is case-sensitive.
-            if pool.view().iter().any(|member| member.name.to_lowercase() == name.to_lowercase()) {
+            if pool.view().iter().any(|member| member.name.lower_case() == name.lower_case()) {
                 found = true;
                 if let Err(error) = pool.force_leave(&name, prune).await {
                     faults.push_str(&format!("\t* could not remove failed node from {kind}: {error}\n"));

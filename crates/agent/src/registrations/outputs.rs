@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster::features::unsynced::Message;
+use go::Case as _;
 use state::Level;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::oneshot;
@@ -24,11 +25,11 @@ impl Agent {
     /// Asks the agents of these nodes, whose names are in lower case. Returns whether all have written their outputs.
     pub async fn refresh_outputs(&self, mut nodes: BTreeSet<String>) -> bool {
         let own_name = &self.settings().node_name;
-        let includes_own = nodes.remove(&own_name.to_lowercase());
+        let includes_own = nodes.remove(&own_name.lower_case());
 
         let members = self.lan_view().unwrap_or_default();
         let able = members.iter().filter(|member| has_level(member, Level::MEMBERS));
-        let asked = able.filter(|member| nodes.contains(&member.name.to_lowercase())).take(ASKED_MAX);
+        let asked = able.filter(|member| nodes.contains(&member.name.lower_case())).take(ASKED_MAX);
 
         let mut awaited = BTreeSet::new();
         let mut packets = Vec::new();

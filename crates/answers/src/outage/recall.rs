@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use go::Case as _;
 use state::catalog::ServiceQuery;
 use state::health::HealthFilter;
 use state::{QueryMeta, ReadMode};
@@ -31,7 +32,7 @@ impl Form {
 
     pub(crate) fn new(query: Arc<ServiceQuery>, token: &Digest) -> Form {
         let hash = |query| digest(&[token, &wire::msgpack::to_vec::<ServiceQuery>(&query).unwrap_or_default()]);
-        let service_name = query.service_name.to_lowercase();
+        let service_name = query.service_name.lower_case();
 
         let family = hash(ServiceQuery {
             service_name: service_name.clone(),

@@ -1,5 +1,6 @@
 //! What an agent tells others about its services. It has no names, so it reveals little and fits into one packet.
 
+use go::Case as _;
 use serde::{Deserialize, Serialize};
 use state::catalog::NodeService;
 use state::health::{CRITICAL, PASSING, WARNING};
@@ -78,7 +79,7 @@ fn endpoint(service: &NodeService) -> String {
 }
 
 fn short_id(id: &str) -> [u8; ID_BYTES] {
-    *digest(&[id.to_lowercase().as_bytes()]).first_chunk().expect("a digest is longer")
+    *digest(&[id.lower_case().as_bytes()]).first_chunk().expect("a digest is longer")
 }
 
 impl Report {

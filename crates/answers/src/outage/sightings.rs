@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use go::Case as _;
 use serde::{Deserialize, Serialize};
 use state::catalog::{CheckServiceNode, SERF_HEALTH};
 use state::health::{CRITICAL, HealthCheck, PASSING};
@@ -114,7 +115,7 @@ impl Sightings {
 
     pub(crate) fn note_reports(&mut self, reports: Vec<(String, Report)>) {
         for (node, report) in reports {
-            let sighting = self.nodes.get_mut(&node.to_lowercase());
+            let sighting = self.nodes.get_mut(&node.lower_case());
             let is_news =
                 |known: &&mut Sighting| known.report.as_ref() != Some(&report) || known.awaited_until.is_some();
             if let Some(sighting) = sighting.filter(is_news) {
@@ -171,7 +172,7 @@ impl Sightings {
     /// The node of an instance, if it has an agent in this datacenter.
     pub(super) fn node_of(row: &CheckServiceNode, datacenter: &str) -> Option<String> {
         let is_near = row.node.peer_name.is_empty() && ["", datacenter].contains(&&*row.node.datacenter);
-        (is_near && row.checks.iter().any(|check| check.check_id == SERF_HEALTH)).then(|| row.node.node.to_lowercase())
+        (is_near && row.checks.iter().any(|check| check.check_id == SERF_HEALTH)).then(|| row.node.node.lower_case())
     }
 
     /// Whether the catalog has the node of this instance as failed, although gossip sees it alive.

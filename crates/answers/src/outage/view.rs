@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use go::Case as _;
 use state::catalog::{CheckServiceNode, ServiceQuery, meta_matches};
 use state::health::HealthFilter;
 use wire::msgpack::{self, RawValue};
@@ -132,7 +133,7 @@ impl Job {
         query: &ServiceQuery,
         newer: &Found,
     ) -> Result<(), msgpack::Error> {
-        let name = |row: &CheckServiceNode| (row.node.node.to_lowercase(), row.service.id.to_lowercase());
+        let name = |row: &CheckServiceNode| (row.node.node.lower_case(), row.service.id.lower_case());
         let is_listed = |row: &CheckServiceNode| selects(query, row) && row.passes(query.health_filter_type, &[]);
         let has_lost_rights = newer.meta.filtered && !self.basis.answer.found.meta.filtered;
 

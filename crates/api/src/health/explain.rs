@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use go::Case as _;
 use http::HeaderName;
 use local::mistakes::{self, Instance};
 use serde::Serialize;
@@ -86,5 +87,5 @@ async fn refresh_outputs(api: &Api, caller: &Caller, query: &HealthServiceNodes)
     // The servers write `serfHealth`.
     let checks = rows.answer.iter().flat_map(|row| row.checks.iter());
     let failing = checks.filter(|check| check.status != PASSING && check.check_id != SERF_HEALTH);
-    api.agent.refresh_outputs(failing.map(|check| check.node.to_lowercase()).collect()).await
+    api.agent.refresh_outputs(failing.map(|check| check.node.lower_case()).collect()).await
 }

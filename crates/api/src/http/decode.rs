@@ -5,6 +5,7 @@
 use std::fmt::Display;
 
 use bytes::Bytes;
+use go::Case as _;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use wire::budget::{Budget, Exceeded};
@@ -54,7 +55,7 @@ pub fn hcl<T>(body: &[u8], decode: impl FnOnce(&Value) -> Result<T, String>) -> 
     // Two entries in one text would become one.
     let mut seen = std::collections::BTreeSet::new();
     let mut values = object.entries.iter().filter(|entry| !matches!(entry.value.kind, hcl::Kind::Object(_)));
-    if let Some(repeated) = values.find(|entry| !seen.insert(entry.key.to_lowercase())) {
+    if let Some(repeated) = values.find(|entry| !seen.insert(entry.key.lower_case())) {
         return Err(format!("{} is set twice; the text must have one entry", go::quote(&repeated.key)));
     }
     within(Budget::for_value(body), || decode(&hcl::untyped(&object)))

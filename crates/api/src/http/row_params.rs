@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use filter::{Filter, Record, Shape};
+use go::Case as _;
 use state::coordinate::Source;
 
 use super::{Failure, Request, failed};
@@ -78,7 +79,7 @@ pub fn peer(req: &Request) -> String {
 #[must_use]
 pub fn tags(req: &Request) -> Vec<String> {
     let mut seen = BTreeSet::new();
-    req.params("tag").filter(|tag| seen.insert(tag.to_lowercase())).map(str::to_owned).collect()
+    req.params("tag").filter(|tag| seen.insert(tag.lower_case())).map(str::to_owned).collect()
 }
 
 /// `?near`: a node name, or `_agent`.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use agent::trust::member::{OWN_TOKEN_TAG, UNSAVED_TAG};
 use cluster::features::member::{ClusterStatus, Expel, Invite, Permit, Retire, Revoke, Rotate};
+use go::Case as _;
 use serde::de::DeserializeOwned;
 
 use crate::Api;
@@ -82,10 +83,10 @@ async fn status(api: &Api, caller: &Caller) -> Result<Reply, Failure> {
 
     if let Some(gossiped) = api.agent.members(false).filter(|_| caller.elsewhere.is_none()) {
         let alive = gossiped.iter().filter(|it| it.is_alive());
-        let alive: BTreeMap<_, _> = alive.map(|it| (it.name.to_lowercase(), it)).collect();
+        let alive: BTreeMap<_, _> = alive.map(|it| (it.name.lower_case(), it)).collect();
 
         for member in &mut status.members {
-            match alive.get(&member.node.to_lowercase()) {
+            match alive.get(&member.node.lower_case()) {
                 Some(gossiped) => {
                     member.unsaved = gossiped.tags.contains_key(UNSAVED_TAG);
                     member.own_default_token = gossiped.tags.contains_key(OWN_TOKEN_TAG);

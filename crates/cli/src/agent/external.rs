@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use go::Case as _;
 use net::http_client::{Scheme, Url};
 use serde_json::{Map, Value, json};
 use state::catalog::SERF_HEALTH;
@@ -70,7 +71,7 @@ impl Registration {
         });
         let (checks, mut ids) = (checks.collect::<Result<Vec<_>, _>>()?, BTreeSet::new());
         if let Some(repeated) =
-            checks.iter().map(|check| text_of(check, "CheckID")).find(|id| !ids.insert(id.to_lowercase()))
+            checks.iter().map(|check| text_of(check, "CheckID")).find(|id| !ids.insert(id.lower_case()))
         {
             return Err(format!("two checks have the ID {repeated:?}; the catalog ignores letter case"));
         }
@@ -167,7 +168,7 @@ pub(super) fn register(invocation: &mut Invocation<'_>, mut services: Vec<Defini
 fn store(invocation: &mut Invocation<'_>, registration: Registration, words: &str) -> Result<(), CommandError> {
     let Registration { node, id, service, mut checks } = registration;
     let (found, mut old_checks) = look_up(invocation, &node, words)?;
-    let is_same = |one: &Value, field, text: &str| text_of(one, field).to_lowercase() == text.to_lowercase();
+    let is_same = |one: &Value, field, text: &str| text_of(one, field).lower_case() == text.lower_case();
     for check in &mut checks {
         let check_id = text_of(check, "CheckID").to_owned();
         let Some(old) = old_checks.extract_if(.., |old| is_same(old, "CheckID", &check_id)).next() else { continue };
@@ -200,7 +201,7 @@ pub(super) fn deregister(invocation: &mut Invocation<'_>, id: &str) -> Result<()
     let (node, words) = (node_of(invocation, id), &format!("Error deregistering service {}", go::quote(id)));
     let (found, _) = look_up(invocation, &node, words)?;
     let is_own = node == default_node(id) && !found.is_null();
-    if found["Services"].as_object().is_some_and(|all| all.keys().any(|own| own.to_lowercase() == id.to_lowercase())) {
+    if found["Services"].as_object().is_some_and(|all| all.keys().any(|own| own.lower_case() == id.lower_case())) {
         put(invocation, "/v1/catalog/deregister", json!({"Node": node, "ServiceID": id}), words)?;
     } else if !is_own {
         return Err(format!("{words}: the node {node:?} has no service {id:?}").into());

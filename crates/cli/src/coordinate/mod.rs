@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use go::flags::{Flag, Kind};
-use go::quote;
+use go::{Case as _, quote};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use state::coordinate::Coord;
@@ -140,7 +140,7 @@ fn between_servers(invocation: &mut Invocation<'_>, one: &str, other: &str) -> R
 
 /// Node names are case-insensitive.
 fn is_same(one: &str, other: &str) -> bool {
-    one.to_lowercase() == other.to_lowercase()
+    one.lower_case() == other.lower_case()
 }
 
 #[cfg(test)]

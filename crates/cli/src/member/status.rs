@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
+use go::Case as _;
 use go::flags::{Flag, Kind};
 use state::member::{MemberStatus, Status};
 
@@ -48,7 +49,7 @@ fn status(invocation: &mut Invocation<'_>) -> Exit {
         return say_json(invocation, &status);
     }
 
-    let names: BTreeSet<_> = status.members.iter().map(|member| member.node.to_lowercase()).collect();
+    let names: BTreeSet<_> = status.members.iter().map(|member| member.node.lower_case()).collect();
     let rows = status.members.iter().chain(&status.expelled).map(|member| row(member, &names));
     invocation.io.say(table(
         ["Node", "ID", "Role", "Group", "Status", "Keys", "Certificate ends", "Services", "Policies"],
@@ -92,7 +93,7 @@ fn row(member: &MemberStatus, names: &BTreeSet<String>) -> [String; 9] {
     };
     let (status, keys) = match member {
         MemberStatus { retired: true, .. } => ("retired", ""),
-        MemberStatus { expelled_at: Some(_), node, .. } if names.contains(&node.to_lowercase()) => ("replaced", ""),
+        MemberStatus { expelled_at: Some(_), node, .. } if names.contains(&node.lower_case()) => ("replaced", ""),
         MemberStatus { expelled_at: Some(_), .. } => ("expelled", ""),
         MemberStatus { left_out: true, .. } => ("left out", ""),
         MemberStatus { unconfirmed: true, .. } => ("unknown", keys),

@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use doctor::{Finding, LastBackup, Report, Status, Unchecked};
+use go::Case as _;
 use go::flags::{Flag, Kind};
 use wire::duration::GoDuration;
 
@@ -73,7 +74,7 @@ fn indented_line(line: &str) -> String {
 fn pretty(
     Report { status, datacenter, findings, unchecked, backups, saved_answers_age_seconds, .. }: &Report,
 ) -> String {
-    let mut text = format!("{}: ", status.word().to_uppercase());
+    let mut text = format!("{}: ", status.word().upper_case());
     let _ = match findings.len() {
         0 => write!(text, "no findings in {datacenter}"),
         1 => write!(text, "1 finding in {datacenter}"),

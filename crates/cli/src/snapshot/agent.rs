@@ -10,6 +10,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use backup::{Event, Job, Target};
+use go::Case as _;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
@@ -65,7 +66,7 @@ struct SnapshotAgent<'a> {
 
 impl SnapshotAgent<'_> {
     fn info(&mut self, line: impl std::fmt::Display) {
-        if !matches!(&*self.settings.process.log.level.to_lowercase(), "warn" | "err" | "error") {
+        if !matches!(&*self.settings.process.log.level.lower_case(), "warn" | "err" | "error") {
             self.io.log("INFO", "snapshot", line);
         }
     }

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use go::Case as _;
 use go::flags::{Flag, Kind};
 use serde_json::Value;
 use wire::time::GoTime;
@@ -54,7 +55,7 @@ impl Report<'_> {
         if is_found {
             self.pass(&format!("{thing} found"));
         } else {
-            self.fail(&format!("No {}{}", thing[..1].to_lowercase(), &thing[1..]), advice);
+            self.fail(&format!("No {}{}", thing[..1].lower_case(), &thing[1..]), advice);
         }
         is_found
     }

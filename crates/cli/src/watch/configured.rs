@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use go::Case as _;
 use serde_json::{Map, Value};
 use wire::duration::GoDuration;
 
@@ -133,7 +134,7 @@ fn http_handler(written: &Value) -> Result<HttpHandler, String> {
     };
     let fault = |name: &str, expected: &str, value: &Value| {
         let kind = go_kind(value);
-        let name = name.to_lowercase();
+        let name = name.lower_case();
         format!(
             "1 error(s) decoding:\n\n* '{name}' expected type '{expected}', got unconvertible type '{kind}', value: '{}'",
             value.to_string().trim_matches('"')

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use go::Case as _;
 use serde_json::Value;
 use state::health::PASSING;
 
@@ -28,7 +29,7 @@ impl StreamView {
         }
         let identity = match (event["Key"].as_str(), event["Node"].as_str()) {
             (Some(key), _) => format!("{key}\0{}", text(&event["KeyBase64"])),
-            (None, Some(node)) => format!("{node}\0{}", text(&event["ID"])).to_lowercase(),
+            (None, Some(node)) => format!("{node}\0{}", text(&event["ID"])).lower_case(),
             (None, None) => return true,
         };
         if event["Op"] == "put" && self.wants(&event["Record"]) {
@@ -45,7 +46,7 @@ impl StreamView {
     fn wants(&self, record: &Value) -> bool {
         match &self.subject {
             Subject::Service { tags, passing_only, .. } => {
-                let has = |tag: &String| tags_of(record).any(|own| own.to_lowercase() == tag.to_lowercase());
+                let has = |tag: &String| tags_of(record).any(|own| own.lower_case() == tag.lower_case());
                 let passes = elements(&record["Checks"]).all(|check| check["Status"] == PASSING);
                 tags.iter().all(has) && (passes || !passing_only)
             }

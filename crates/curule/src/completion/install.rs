@@ -33,7 +33,7 @@ fn change_all(name: &str, installs: bool, io: &mut Io) -> Result<(), String> {
     let home = io.environment.get("HOME").filter(|home| !home.is_empty()).ok_or("HOME is not set")?;
     let program = std::env::current_exe().map_err(|error| format!("cannot find this program: {error}"))?;
     let program = program.to_string_lossy();
-    if !format!("{program}{name}").chars().all(|c| c.is_alphanumeric() || "/-_.+@".contains(c)) {
+    if !format!("{program}{name}").chars().all(|c| go::is_alphanumeric(c) || "/-_.+@".contains(c)) {
         return Err(format!("a shell would need quotes for the path {program:?}"));
     }
 

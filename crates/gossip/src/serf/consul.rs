@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
+use go::Case as _;
 use serde::{Deserialize, Serialize};
 use wire::duration::GoDuration;
 use wire::msgpack;
@@ -386,7 +387,7 @@ fn only_in_enterprise(member: &Member) -> Result<(), String> {
 
 /// Go's `strings.EqualFold`, as far as node names need it.
 fn equal_fold(left: &str, right: &str) -> bool {
-    left.to_lowercase() == right.to_lowercase()
+    left.lower_case() == right.lower_case()
 }
 
 /// Admission rules for the WAN pool: servers with unique node ids. Servers of this datacenter must also be in its LAN

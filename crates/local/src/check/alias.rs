@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 
+use go::Case as _;
 use state::Folded;
 use state::health::HealthCheck;
 
@@ -90,7 +91,7 @@ impl Alias {
     }
 
     fn is_on_node(&self, check: &TargetCheck) -> bool {
-        self.node.is_empty() || self.node.to_lowercase() == check.node.to_lowercase()
+        self.node.is_empty() || self.node.lower_case() == check.node.lower_case()
     }
 }
 

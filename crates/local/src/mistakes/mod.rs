@@ -10,6 +10,7 @@ mod tests;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use go::Case as _;
 use state::catalog::{Node, NodeService};
 use wire::duration::GoDuration;
 
@@ -187,7 +188,7 @@ fn ip_of(host: &str) -> Option<IpAddr> {
 
 fn is_host_name(host: &str) -> bool {
     let mut labels = host.strip_suffix('.').unwrap_or(host).split('.');
-    let is_label = |label: &str| !label.is_empty() && label.chars().all(|c| c.is_alphanumeric() || "-_".contains(c));
+    let is_label = |label: &str| !label.is_empty() && label.chars().all(|c| go::is_alphanumeric(c) || "-_".contains(c));
     let is_numeric = host.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
 
     !is_numeric && labels.all(is_label)
@@ -204,7 +205,7 @@ fn is_elsewhere(node: &Node, address: &str) -> bool {
     let mut own = [&node.address].into_iter().chain(node.tagged_addresses.iter().flat_map(|tagged| tagged.values()));
     let is_own_address = own.any(|own| own == address || ip_of(own).is_some_and(|own| Some(own) == ip_of(address)));
 
-    let first_label = |name: &str| name.split('.').next().unwrap_or_default().to_lowercase();
+    let first_label = |name: &str| name.split('.').next().unwrap_or_default().lower_case();
     let is_own_name = is_host_name(address) && first_label(address) == first_label(&node.node);
 
     !is_loopback(address) && !is_own_address && !is_own_name

@@ -2,6 +2,7 @@
 
 use acl::rules::Syntax;
 use acl::{DefaultPolicy, Grants, Named, Need, Resource, Rules};
+use go::Case as _;
 use serde_json::Value;
 
 use super::survey::text;
@@ -20,7 +21,7 @@ pub(super) fn read_everything(policies: &[Value], datacenter: &str) -> bool {
         }
         let written = text(&policy["Rules"]);
         // A rule that denies one name overrides even the management policy.
-        let may_deny = written.to_lowercase().contains("deny");
+        let may_deny = written.lower_case().contains("deny");
         match Rules::parse_stored(written, Syntax::Current) {
             Ok(rules) if !may_deny => named.push(Named { name: text(&policy["Name"]).into(), rules: rules.into() }),
             _ => return false,

@@ -36,7 +36,8 @@ pub fn differing_answers(ours: &[u8], consuls: &[u8], is_ignored: impl Fn(&str) 
     let consuls = Reader { sorts: true, keeps: notes }.read(consuls);
     let is_known = |parent: &str, name: &str| {
         // Other names are keys of maps.
-        let is_added = name.starts_with(char::is_uppercase) && names.get(parent).is_some_and(|all| !all.contains(name));
+        let is_added = name.starts_with(|first: char| first.is_ascii_uppercase())
+            && names.get(parent).is_some_and(|all| !all.contains(name));
         !is_added && !is_ignored(&joined(parent, name))
     };
     Reader { sorts: true, keeps: is_known }.read(ours).differences(&consuls)

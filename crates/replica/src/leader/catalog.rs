@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use go::Case as _;
 use state::Command;
 use state::catalog::{DeregisterRequest, Node, NodeService, RegisterRequest, SERF_HEALTH, Weights};
 use state::coordinate::{Coord, Coordinate};
@@ -95,7 +96,7 @@ impl Catalog {
         }
         let has_had_time = look.now >= self.began.after_ns(rejoin_ns);
         // Compat: names in the catalog are case-insensitive.
-        let known = look.members.iter().map(|member| member.name.to_lowercase()).collect();
+        let known = look.members.iter().map(|member| member.name.lower_case()).collect();
         let met_before = std::mem::replace(&mut self.met, known);
         let mut commands = Vec::new();
         self.is_unfinished = false;

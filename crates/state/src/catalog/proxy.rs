@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use go::Case as _;
 use serde::{Deserialize, Serialize};
 
 use super::service::{CONNECT_PROXY, NodeService};
@@ -370,7 +371,7 @@ fn expose_faults(expose: &Expose, faults: &mut Vec<String>) {
         if !(1..=65535).contains(&path.listener_port) {
             faults.push(format!("expose.paths: invalid listener port: {}", path.listener_port));
         }
-        let protocol = path.protocol.to_lowercase();
+        let protocol = path.protocol.lower_case();
         if !matches!(&*protocol, "" | "http" | "http2") {
             faults
                 .push(format!("protocol '{protocol}' not supported for path: {}, must be in: [http http2]", path.path));

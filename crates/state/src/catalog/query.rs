@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use acl::{Authorizer, Need, Resource};
+use go::Case as _;
 use serde::{Deserialize, Serialize};
 
 use super::node::{Node, StringMap, fold, meta_matches};
@@ -82,8 +83,8 @@ impl ServiceQuery {
     #[must_use]
     pub fn wants_tags_of(&self, service: &NodeService) -> bool {
         let has = |wanted: &str| {
-            let wanted = wanted.to_lowercase();
-            service.tags.iter().any(|tag| tag.to_lowercase() == wanted)
+            let wanted = wanted.lower_case();
+            service.tags.iter().any(|tag| tag.lower_case() == wanted)
         };
         if !self.tag_filter || self.connect {
             true

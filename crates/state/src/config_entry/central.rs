@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use acl::{Authorizer, Need, Resource};
+use go::Case as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -189,7 +190,7 @@ impl ServiceConfig {
                 for_all_upstreams.insert(MESH_GATEWAY.into(), gateway.clone());
             }
             put_gateway(&mut for_all_upstreams, &defaults.mesh_gateway);
-            global_protocol = defaults.protocol().unwrap_or_default().to_lowercase();
+            global_protocol = defaults.protocol().unwrap_or_default().lower_case();
         }
         let own = service_defaults(state, seen, &asked.name);
         if let Some(defaults) = own {

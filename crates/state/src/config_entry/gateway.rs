@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use acl::{Need, Resource};
-use go::quote;
+use go::{Case as _, quote};
 use serde::{Deserialize, Serialize};
 
 use super::mesh::check_tls;
@@ -120,7 +120,7 @@ impl Rules for IngressGateway {
 
     fn normalize(&mut self) -> Result<(), String> {
         for listener in self.listeners.iter_mut().flatten() {
-            listener.protocol = match listener.protocol.to_lowercase() {
+            listener.protocol = match listener.protocol.lower_case() {
                 unsaid if unsaid.is_empty() => "tcp".into(),
                 said => said,
             };

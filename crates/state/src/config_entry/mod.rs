@@ -39,6 +39,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use acl::{Authorizer, Denied, Need, Resource};
+use go::Case as _;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -230,7 +231,7 @@ fn check_unused(unused: &[String]) -> Result<(), String> {
         .iter()
         .filter(|key| !matches!(key.as_str(), "CreateIndex" | "ModifyIndex" | "kind" | "Kind"))
         .map(|key| {
-            let lower = key.to_lowercase();
+            let lower = key.lower_case();
             let quoted = go::quote(key);
             if lower.ends_with("namespace") {
                 format!("invalid config key {quoted}, namespaces are a consul enterprise feature")

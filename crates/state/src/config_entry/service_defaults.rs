@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use acl::{Need, Resource};
+use go::Case as _;
 use serde::{Deserialize, Serialize};
 use wire::duration::GoDuration;
 
@@ -168,10 +169,10 @@ impl Rules for ServiceDefaults {
     }
 
     fn normalize(&mut self) -> Result<(), String> {
-        self.protocol = self.protocol.to_lowercase();
+        self.protocol = self.protocol.lower_case();
         if let Some(upstreams) = &mut self.upstream_config {
             for upstream in upstreams.overrides.iter_mut().chain(&mut upstreams.defaults) {
-                upstream.protocol = upstream.protocol.to_lowercase();
+                upstream.protocol = upstream.protocol.lower_case();
                 upstream.connect_timeout_ms = upstream.connect_timeout_ms.max(0);
             }
         }

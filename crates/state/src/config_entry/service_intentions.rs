@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use acl::{Need, Resource};
-use go::quote;
+use go::{Case as _, quote};
 use serde::{Deserialize, Serialize};
 use wire::time::GoTime;
 
@@ -141,7 +141,7 @@ impl Rules for ServiceIntentions {
             source.legacy_update_time = None;
             let http = source.permissions.iter_mut().filter_map(|permission| permission.http.as_mut());
             for method in http.flat_map(|http| &mut http.methods) {
-                *method = method.to_uppercase();
+                *method = method.upper_case();
             }
         }
         Ok(())

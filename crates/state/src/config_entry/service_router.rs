@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use acl::{Need, Resource};
-use go::quote;
+use go::{Case as _, quote};
 use serde::{Deserialize, Serialize};
 use wire::duration::GoDuration;
 
@@ -183,7 +183,7 @@ impl Rules for ServiceRouter {
         for route in self.routes.iter_mut().flatten() {
             if let Some(http) = route.r#match.as_mut().and_then(|found| found.http.as_mut()) {
                 for method in &mut http.methods {
-                    *method = method.to_uppercase();
+                    *method = method.upper_case();
                 }
             }
         }

@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use go::quote;
+use go::{Case as _, quote};
 use wire::duration::GoDuration;
 
 use super::{Chain, ChainRoute, ChainSplit, DEFAULT, Failover, Node, NodeType, Overrides, Resolver, Target};
@@ -37,7 +37,7 @@ pub(crate) trait Entries<'a> {
             Some(defaults) => defaults.protocol.clone(),
             None => self.proxy_defaults().and_then(|defaults| defaults.protocol().ok()).unwrap_or_default(),
         };
-        or(&protocol, "tcp").to_lowercase()
+        or(&protocol, "tcp").lower_case()
     }
 }
 
@@ -85,11 +85,11 @@ pub fn broken_chains(entries: &[Entry]) -> BTreeMap<&str, String> {
 
     impl<'a> Entries<'a> for Listed<'a> {
         fn entry(&mut self, kind: &'static str, name: &str) -> Option<&'a Entry> {
-            self.0.get(&(kind, name.to_lowercase())).copied()
+            self.0.get(&(kind, name.lower_case())).copied()
         }
     }
 
-    let mut listed = Listed(entries.iter().map(|entry| ((entry.kind(), entry.name().to_lowercase()), entry)).collect());
+    let mut listed = Listed(entries.iter().map(|entry| ((entry.kind(), entry.name().lower_case()), entry)).collect());
     let starts = entries
         .iter()
         .filter(|entry| matches!(entry.kind(), "service-router" | "service-splitter" | "service-resolver"));

@@ -22,6 +22,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use acl::{Authorizer, Need, Resource};
+use go::Case as _;
 use serde::{Deserialize, Deserializer, Serialize};
 use wire::time::GoTime;
 
@@ -198,7 +199,7 @@ impl fmt::Display for Intention {
             write!(f, "ID: {}, ", self.id)?;
         }
         match self.permissions.len() {
-            0 => write!(f, "Precedence: {}, Action: {})", self.precedence, self.action.to_uppercase()),
+            0 => write!(f, "Precedence: {}, Action: {})", self.precedence, self.action.upper_case()),
             count => write!(f, "Precedence: {}, Permissions: {count})", self.precedence),
         }
     }

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use acl::{Authorizer, Denied, Need, Resource, Secret};
+use go::Case as _;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 use wire::duration::GoDuration;
@@ -144,12 +145,12 @@ impl PreparedQuery {
             .iter()
             .filter(|check| !ignored(&check.check_id))
             .all(|check| check.status != "critical" && (!asked.only_passing || check.status == "passing"));
-        let has_tag = |tag: &str| instance.service.tags.iter().any(|own| own.to_lowercase() == tag);
+        let has_tag = |tag: &str| instance.service.tags.iter().any(|own| own.lower_case() == tag);
         healthy
             && holds(instance.node.meta.as_ref(), asked.node_meta.as_ref())
             && holds(instance.service.meta.as_ref(), asked.service_meta.as_ref())
             && asked.tags.iter().flatten().all(|tag| {
-                let tag = tag.to_lowercase();
+                let tag = tag.lower_case();
                 tag.strip_prefix('!').map_or_else(|| has_tag(&tag), |tag| !has_tag(tag))
             })
     }

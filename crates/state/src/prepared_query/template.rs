@@ -162,7 +162,7 @@ impl<'t> Reader<'t, '_> {
     fn expression(&mut self) -> Result<String, Fault> {
         self.skip_blanks();
         let (token, place) = (self.token(), self.place());
-        let is_name = token.starts_with(|first: char| first.is_alphabetic() || first == '_');
+        let is_name = token.starts_with(|first: char| go::is_alphabetic(first) || first == '_');
         let is_number = token.starts_with(|first: char| first.is_ascii_digit());
         if !is_name && !is_number && token.len() < 2 {
             return Err(self.unexpected("expression"));
@@ -240,7 +240,7 @@ impl<'t> Reader<'t, '_> {
 
     /// The next token: a name, a number, a string including its quotes, or a single character.
     fn token(&self) -> &'t str {
-        let is_word = |c: char| c.is_alphanumeric() || matches!(c, '_' | '.' | '-' | '*');
+        let is_word = |c: char| go::is_alphanumeric(c) || matches!(c, '_' | '.' | '-' | '*');
         let end = match self.rest.chars().next() {
             None => 0,
             Some('"') => self.rest[1..].find('"').map_or(1, |at| at + 2),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use go::Case as _;
 use serde_json::{Value, json};
 
 use super::{Bootstrap, Options, address, messages};
@@ -37,7 +38,7 @@ impl Bootstrap<'_> {
         ];
         let given = options.envoy_stats_tags.iter().map(|tag| tag.split_once('=').unwrap_or((tag, "1")));
         let fixed: BTreeMap<_, _> =
-            defaults.into_iter().chain(given).map(|(name, value)| (name.to_lowercase(), value)).collect();
+            defaults.into_iter().chain(given).map(|(name, value)| (name.lower_case(), value)).collect();
         let mut tags: Vec<Value> =
             fixed.iter().map(|(name, value)| json!({"tag_name": name, "fixed_value": value})).collect();
         tags.extend(extracted_tags("consul.destination", CLUSTER_NAME));

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use go::Case as _;
 use serde_json::{Value, json};
 use state::config_entry::envoy_rules;
 use state::config_entry::service_defaults::{PassiveHealthCheck, UpstreamConfig, UpstreamLimits};
@@ -251,7 +252,7 @@ pub(super) fn usable(balancer: Option<&LoadBalancer>) -> Option<&LoadBalancer> {
 /// Applies the load balancing policy of a resolver.
 pub(super) fn balance(cluster: &mut Value, balancer: Option<&LoadBalancer>) {
     let Some(balancer) = usable(balancer).filter(|balancer| !balancer.policy.is_empty()) else { return };
-    cluster["lb_policy"] = balancer.policy.to_uppercase().into();
+    cluster["lb_policy"] = balancer.policy.upper_case().into();
     if let Some(least) = &balancer.least_request_config {
         cluster["least_request_lb_config"] = json!({"choice_count": if_set(least.choice_count)});
     } else if let Some(ring) = &balancer.ring_hash_config {

@@ -1,5 +1,6 @@
 //! Traffic from the application to its upstreams: one local listener for each.
 
+use go::Case as _;
 use serde_json::{Value, json};
 use state::catalog::Upstream;
 use state::config_entry::service_defaults::UpstreamConfig;
@@ -105,7 +106,7 @@ impl<'r> Builder<'_, 'r> {
         let input = Input::Chain {
             service: upstream.destination_name.clone(),
             datacenter: self.datacenter_of(upstream),
-            protocol: config.protocol.to_lowercase(),
+            protocol: config.protocol.lower_case(),
             gateway_mode: upstream.mesh_gateway.mode.clone(),
             connect_timeout_ms: config.connect_timeout_ms.max(0),
         };

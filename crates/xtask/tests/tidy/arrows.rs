@@ -16,10 +16,10 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("bridge", &["wire"]),
     ("state", &["go", "acl", "bridge", "ca", "filter", "wire"]),
     ("local", &["go", "acl", "state", "wire"]),
-    ("answers", &["acl", "state", "wire"]),
+    ("answers", &["go", "acl", "state", "wire"]),
     ("doctor", &["wire"]),
     ("gossip", &["go", "wire"]),
-    ("replica", &["acl", "bridge", "state", "wire"]),
+    ("replica", &["go", "acl", "bridge", "state", "wire"]),
     ("xds", &["go", "acl", "ca", "filter", "state", "wire"]),
     // I/O.
     ("platform", &["go"]),
@@ -69,7 +69,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ),
     ("proxy", &["platform", "go", "acl", "ca", "cli", "net", "observe", "state"]),
     ("dns", &["platform", "acl", "cluster", "net", "server", "state", "wire"]),
-    ("ads", &["acl", "agent", "cluster", "net", "server", "state", "wire", "xds"]),
+    ("ads", &["go", "acl", "agent", "cluster", "net", "server", "state", "wire", "xds"]),
     // Assembly.
     ("config", &["platform", "go", "acl", "hcl", "wire"]),
     (

@@ -2,8 +2,10 @@
 //!
 //! Their `clippy.toml` bans types and functions. This test bans libraries, and words that clippy cannot ban.
 
+use std::collections::BTreeSet;
 use std::fs;
 
+use crate::arrows::TEST_CRATES;
 use crate::assert_tidy;
 use crate::tree::{Package, packages, sources_of};
 
@@ -49,7 +51,6 @@ const LIBRARIES: &[&str] = &[
     // Only for streams.
     "tar",
     "thiserror",
-    "unicode-properties",
     "weezl",
     "x509-parser",
     "yasna",
@@ -84,6 +85,10 @@ const BANNED: [(&str, &str); 25] = [
     ("println!", "the caller chooses the protocol"),
 ];
 
+/// Methods of `str` and `char` whose results change with the version of Unicode.
+const FROM_UNICODE: [&str; 7] =
+    ["to_lowercase", "to_uppercase", "is_lowercase", "is_uppercase", "is_alphabetic", "is_alphanumeric", "is_numeric"];
+
 fn pure() -> impl Iterator<Item = &'static Package> {
     packages().iter().filter(|package| PURE.contains(&package.name.as_str()))
 }
@@ -116,6 +121,24 @@ fn pure_crates_do_no_io() {
         }
     }
     assert_tidy("pure crates have no clock, files, sockets, threads, dice or hash order", &wrong);
+}
+
+/// An agent that folded a name differently from `apply` would look up another name.
+#[test]
+fn names_do_not_depend_on_the_compilers_unicode_tables() {
+    let uses_state = |package: &&Package| package.dependencies.iter().any(|used| used.name == "state" && !used.dev);
+    let ships = |package: &&Package| TEST_CRATES.iter().all(|(name, _)| *name != package.name);
+    let packages: Vec<_> = pure().chain(packages().iter().filter(uses_state).filter(ships)).collect();
+
+    let mut wrong = BTreeSet::new();
+    for source in packages.into_iter().flat_map(sources_of).filter(|source| !source.is_test()) {
+        for (at, line) in source.code_lines() {
+            let is_called =
+                |name: &&&str| [".", "char::", "str::"].iter().any(|on| line.contains(&format!("{on}{name}")));
+            wrong.extend(FROM_UNICODE.iter().find(is_called).map(|name| format!("{}:{at}: {name}", source.path)));
+        }
+    }
+    assert_tidy("use `go::Case`, `go::is_alphabetic` and the like, or the methods for ASCII", &Vec::from_iter(wrong));
 }
 
 #[test]

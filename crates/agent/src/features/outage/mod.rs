@@ -13,6 +13,7 @@ use std::time::Duration;
 use acl::Authorizer;
 use cluster::{CacheControl, Leeway, Read};
 use futures_util::{StreamExt as _, stream};
+use go::Case as _;
 use server::{ReadMode, ReadOptions};
 use state::catalog::ServiceQuery;
 use state::health::HealthServiceNodes;
@@ -76,7 +77,7 @@ impl Agent {
 
     /// Reads a service with each of those tokens. Returns whether the servers have answered.
     async fn keep_service(&self, name: String) -> bool {
-        let query = HealthServiceNodes(ServiceQuery { service_name: name.to_lowercase(), ..ServiceQuery::default() });
+        let query = HealthServiceNodes(ServiceQuery { service_name: name.lower_case(), ..ServiceQuery::default() });
         let (options, control) =
             (ReadOptions { mode: ReadMode::Stale, ..ReadOptions::default() }, CacheControl::default());
         let mut is_answered = true;

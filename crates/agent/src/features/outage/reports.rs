@@ -13,6 +13,7 @@ use answers::{Answers, Input};
 use bytes::Bytes;
 use cluster::ClientAnswers;
 use futures_util::future::OptionFuture;
+use go::Case as _;
 use gossip::serf::consul;
 use gossip::serf::member::{Member, MemberStatus};
 use local::Local;
@@ -111,7 +112,7 @@ impl<'a> Task<'a> {
             return;
         }
         let by_name: HashMap<String, &Member> =
-            members.iter().map(|member| (member.name.to_lowercase(), member)).collect();
+            members.iter().map(|member| (member.name.lower_case(), member)).collect();
         let others =
             || members.iter().filter(|member| member.status == MemberStatus::Alive && member.name != *own_name);
         let clients = others().filter(|member| consul::any_server(member).is_none()).count();

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use go::Case as _;
 use go::flags::Parsed;
 use platform::programs;
 use platform::signals::StopSignal;
@@ -83,7 +84,7 @@ fn services_of_files(invocation: &mut Invocation<'_>) -> Result<Vec<Service>, Co
     }
 
     let mut ids = BTreeSet::new();
-    if let Some(id) = definitions.iter().map(Definition::id).find(|id| !ids.insert(id.to_lowercase())) {
+    if let Some(id) = definitions.iter().map(Definition::id).find(|id| !ids.insert(id.lower_case())) {
         return Err(format!("The files define the service ID {} twice", go::quote(id)).into());
     }
     Ok(definitions.into_iter().map(|definition| Service::new(definition, None)).collect())

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use go::Case as _;
 use serde_json::Value;
 use wire::duration::GoDuration;
 
@@ -26,7 +27,7 @@ pub(super) async fn warn(client: &Client, names: &[String], drain: Duration, com
 
 /// As in DNS, the exact name counts first, and then the longest prefix that ends in `*`.
 fn ttl_of(name: &str, ttls: &Value) -> Option<GoDuration> {
-    let name = name.to_lowercase();
+    let name = name.lower_case();
     let ttls = ttls.as_object()?;
 
     let is_prefix = |pattern: &str| pattern.strip_suffix('*').is_some_and(|prefix| name.starts_with(prefix));

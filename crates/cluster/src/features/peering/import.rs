@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use acl::AllowAll;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use go::quote;
+use go::{Case as _, quote};
 use prost::Message;
 use state::Command;
 use state::catalog::CheckServiceNode;
@@ -90,9 +90,9 @@ impl Session {
         if names.len() > INSTANCES_MAX {
             return Err(too_many());
         }
-        let listed: BTreeSet<String> = names.iter().map(|name| name.to_lowercase()).collect();
+        let listed: BTreeSet<String> = names.iter().map(|name| name.lower_case()).collect();
         let stored = self.peerings.server.state().imported_names(&self.peering.name);
-        for gone in stored.into_iter().filter(|name| !listed.contains(&name.to_lowercase())) {
+        for gone in stored.into_iter().filter(|name| !listed.contains(&name.lower_case())) {
             self.replace_instances(&format!("{gone}{PROXY_SUFFIX}"), Vec::new()).await?;
             self.replace_instances(&gone, Vec::new()).await?;
         }

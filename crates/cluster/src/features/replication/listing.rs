@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use go::Case as _;
 use state::Index;
 use state::acl::replication::{BATCH, Object, Rows, Table};
 use state::acl::{AuthMethodList, AuthMethodRead, BindingRuleList, PolicyBatchRead, PolicyList, RoleList, TokenList};
@@ -81,7 +82,7 @@ impl Source<'_> {
                 }
                 let methods = self.read(&AuthMethodList {}).await?.answer;
                 let global = methods.iter().filter(|method| method.makes_global_tokens());
-                let methods: BTreeSet<String> = global.map(|method| method.name.to_lowercase()).collect();
+                let methods: BTreeSet<String> = global.map(|method| method.name.lower_case()).collect();
                 let rows = Rows::of_binding_rules(&found.answer, &methods);
                 Listing::whole(found.meta.index, rows, found.answer.into_iter().map(Object::BindingRule))
             }

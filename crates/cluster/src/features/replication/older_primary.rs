@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use go::Case as _;
 use state::Index;
 use state::acl::replication::{BATCH, Object, Rows, Table};
 use state::acl::{Token, TokenBatchRead};
@@ -50,7 +51,7 @@ impl Source<'_> {
             Err(error) => return Err(error),
         };
         let (parts, newest) = ([listed.meta.index, of_intentions], listed.meta.index.max(of_intentions));
-        let key = |entry: &Entry| (entry.kind(), entry.name().to_lowercase());
+        let key = |entry: &Entry| (entry.kind(), entry.name().lower_case());
         let mut entries = listed.answer;
         let present: BTreeSet<_> = entries.iter().map(|entry| key(entry)).collect();
         entries.extend(as_entries(intentions).into_iter().filter(|entry| !present.contains(&key(entry))));

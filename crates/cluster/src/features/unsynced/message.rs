@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use answers::digest;
 use bytes::Bytes;
+use go::Case as _;
 use local::Local;
 use local::check::Status;
 use serde::{Deserialize, Serialize};
@@ -81,7 +82,7 @@ impl Message {
 }
 
 fn hash(text: &str) -> u64 {
-    u64::from_be_bytes(*digest(&[text.to_lowercase().as_bytes()]).first_chunk().expect("a digest is longer"))
+    u64::from_be_bytes(*digest(&[text.lower_case().as_bytes()]).first_chunk().expect("a digest is longer"))
 }
 
 pub(super) fn hashes_of(service: &NodeService) -> (u64, u64) {

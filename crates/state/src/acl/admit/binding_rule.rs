@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use go::quote;
+use go::{Case as _, quote};
 
 use super::{check_variables, is_identity_name, is_policy_name, is_role_name, refuse, uuid};
 use crate::acl::binding_rule::BindingRule;
@@ -112,7 +112,7 @@ fn bound_template(rule: &BindingRule, values: &BTreeMap<String, String>) -> Resu
 /// `text` with each `${name}` replaced by its value in lower case. `$${` stands for a literal `${`.
 pub fn interpolated(text: &str, values: &BTreeMap<String, String>) -> Result<String, Error> {
     // Compat: bound names are lower case, whatever the identity's own spelling.
-    interpolated_as(text, values, str::to_lowercase)
+    interpolated_as(text, values, str::lower_case)
 }
 
 /// Like [`interpolated`], with each value passed through `convert`.

@@ -14,6 +14,7 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use go::Case as _;
 
 pub use self::table::{BATCH, Object, Plan, Table, singles};
 use super::hash::blake2b_256;
@@ -110,7 +111,7 @@ impl Rows {
         let entries =
             entries.into_iter().filter(|entry| !matches!(entry.kind(), "exported-services" | "bound-api-gateway"));
         Rows::of(entries, |entry| {
-            let id = format!("{}/{}", entry.kind(), entry.name().to_lowercase());
+            let id = format!("{}/{}", entry.kind(), entry.name().lower_case());
             (id.clone(), id, digest_of(&entry.content()))
         })
     }

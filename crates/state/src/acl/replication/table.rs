@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use go::Case as _;
+
 use super::{Rows, config_entries};
 use crate::acl::fold;
 use crate::acl::{
@@ -50,12 +52,12 @@ impl Object {
     #[must_use]
     pub fn id(&self) -> String {
         match self {
-            Object::Policy(policy) => policy.id.to_lowercase(),
-            Object::Role(role) => role.id.to_lowercase(),
-            Object::AuthMethod(method) => method.name.to_lowercase(),
-            Object::BindingRule(rule) => rule.id.to_lowercase(),
-            Object::Token(token) => token.accessor_id.to_lowercase(),
-            Object::ConfigEntry(entry) => format!("{}/{}", entry.kind(), entry.name().to_lowercase()),
+            Object::Policy(policy) => policy.id.lower_case(),
+            Object::Role(role) => role.id.lower_case(),
+            Object::AuthMethod(method) => method.name.lower_case(),
+            Object::BindingRule(rule) => rule.id.lower_case(),
+            Object::Token(token) => token.accessor_id.lower_case(),
+            Object::ConfigEntry(entry) => format!("{}/{}", entry.kind(), entry.name().lower_case()),
         }
     }
 }

@@ -105,6 +105,18 @@ fn names_are_found_in_any_case_and_shown_as_written() {
     assert!(run(state, &HealthNodeChecks(node("foo"))).1.is_empty());
 }
 
+/// Since Unicode 18, U+0277 is the lower case of U+A7DD.
+#[test]
+fn a_newer_unicode_does_not_merge_names() {
+    let state = &mut State::default();
+    register(state, 5, r#"{"Node":"\u00c4\ua7dd","Address":"1","Service":{"Service":"web"}}"#);
+    register(state, 6, r#"{"Node":"\u00c4\u0277","Address":"2","Service":{"Service":"web"}}"#);
+    assert_eq!(service_names(state, service("web")), ["Ä\u{277}/web", "Ä\u{a7dd}/web"]);
+
+    deregister(state, 7, r#"{"Node":"\u00e4\ua7dd"}"#);
+    assert_eq!(service_names(state, service("web")), ["Ä\u{277}/web"]);
+}
+
 #[test]
 fn a_node_is_found_by_the_beginning_of_its_id() {
     let state = &mut State::default();

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use acl::{Need, Resource};
-use go::quote;
+use go::{Case as _, quote};
 use serde::{Deserialize, Serialize};
 use wire::duration::GoDuration;
 
@@ -157,7 +157,7 @@ impl Rules for HttpRoute {
         set_default_kind(&mut self.parents, GATEWAY);
         for rule in self.rules.iter_mut().flatten() {
             for one in rule.matches.iter_mut().flatten() {
-                one.method = one.method.to_uppercase();
+                one.method = one.method.upper_case();
                 if one.path.r#match.is_empty() {
                     one.path = PathMatch { r#match: "prefix".into(), value: "/".into() };
                 }

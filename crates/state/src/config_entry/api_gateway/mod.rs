@@ -12,7 +12,7 @@ mod tcp_route;
 use std::collections::{BTreeMap, BTreeSet};
 
 use acl::{Need, Resource};
-use go::quote;
+use go::{Case as _, quote};
 use serde::{Deserialize, Serialize};
 
 pub use self::binding::{BoundApiGateway, BoundListener, status_updates};
@@ -106,7 +106,7 @@ impl Rules for ApiGateway {
 
     fn normalize(&mut self) -> Result<(), String> {
         for listener in &mut self.listeners {
-            listener.protocol = listener.protocol.to_lowercase();
+            listener.protocol = listener.protocol.lower_case();
             set_default_kind(&mut listener.tls.certificates, "inline-certificate");
         }
         Ok(())

@@ -2,6 +2,7 @@
 //!
 //! Such code runs on every host of the service and can read its private key, so writing it needs `mesh:write`.
 
+use go::Case as _;
 use serde_json::{Map, Value};
 
 use super::EnvoyExtension;
@@ -19,7 +20,7 @@ fn runs_code(extension: &str) -> bool {
 
 /// Proxies match keys without regard to case or underscores. Upper case also covers `ſ`, which Go takes for an `s`.
 fn canonical(key: &str) -> String {
-    key.to_uppercase().replace('_', "")
+    key.upper_case().replace('_', "")
 }
 
 fn in_config(config: &Map<String, Value>) -> impl Iterator<Item = Code> {

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use go::Case as _;
 use serde_json::{Value, json};
 use state::catalog::CheckServiceNode;
 use state::config_entry::service_resolver::Subset;
@@ -39,7 +40,7 @@ pub(super) struct Passages(BTreeMap<String, Passage>);
 impl Passages {
     /// Returns whether the name is new and usable.
     pub(super) fn add(&mut self, name: &str, passage: Passage) -> bool {
-        let (name, count) = (name.to_lowercase(), self.0.len());
+        let (name, count) = (name.lower_case(), self.0.len());
         if !name.contains('*') && envoy_rules::server_name(&name).is_ok() {
             self.0.entry(name).or_insert(passage);
         }
@@ -48,7 +49,7 @@ impl Passages {
 
     /// For all names that end with this suffix, which begins with a dot.
     pub(super) fn add_below(&mut self, suffix: &str, passage: Passage) {
-        self.0.entry(format!("*{}", suffix.to_lowercase())).or_insert(passage);
+        self.0.entry(format!("*{}", suffix.lower_case())).or_insert(passage);
     }
 }
 

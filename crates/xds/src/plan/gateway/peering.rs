@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use go::Case as _;
 use serde_json::{Value, json};
 use state::config_entry::service_defaults::UpstreamConfig;
 use state::discovery_chain::Chain;
@@ -82,7 +83,7 @@ impl Builder<'_, '_> {
         let imported = self.imported(service, peer)??;
         let domain = external_domain(&imported.bundle.trust_domain);
         passages.add_below(&domain, Passage::ByName("mesh_gateway_remote_peered"));
-        self.add_remote_cluster(self.tcp_cluster(&imported.server_name()?.to_lowercase()), imported.endpoints);
+        self.add_remote_cluster(self.tcp_cluster(&imported.server_name()?.lower_case()), imported.endpoints);
         Some(())
     }
 }

@@ -13,6 +13,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use go::Case as _;
 use serde_json::{Value, json};
 use state::catalog::{CONNECT_PROXY, CheckServiceNode, Proxy};
 use state::config_entry::service_resolver::LoadBalancer;
@@ -175,7 +176,7 @@ impl<'a> Builder<'a> {
             inputs_of(&target.service, &target.datacenter).map(|input| self.rows(input, &target.datacenter));
         let (instances, sidecars) = (instances?, self.guarded(&target.service, sidecars?)?);
         let is_plain = |row: &&CheckServiceNode| {
-            let has_sidecar = |id: &str| sidecars.contains(&(row.node.node.to_lowercase(), id.to_lowercase()));
+            let has_sidecar = |id: &str| sidecars.contains(&(row.node.node.lower_case(), id.lower_case()));
             let is_plain = row.service.kind.is_empty() && !row.service.connect.native;
             is_plain && !has_sidecar(&row.service.id) && !has_sidecar("")
         };
@@ -215,7 +216,7 @@ impl<'a> Builder<'a> {
     fn guarded(&mut self, service: &str, mesh: &[CheckServiceNode]) -> Result<BTreeSet<(String, String)>, Missing> {
         let sidecars = mesh.iter().filter(|row| row.service.kind == CONNECT_PROXY);
         let destination = |row: &CheckServiceNode| {
-            (row.node.node.to_lowercase(), row.service.proxy.destination_service_id.to_lowercase())
+            (row.node.node.lower_case(), row.service.proxy.destination_service_id.lower_case())
         };
         let guarded: BTreeSet<_> = sidecars.map(destination).collect();
         if guarded.is_empty() {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use discover::aws::SignedRequest;
 use discover::aws::login::SERVER_ID;
-use go::quote;
+use go::{Case as _, quote};
 use net::http_client::{Scheme, Url};
 
 use super::Method;
@@ -50,7 +50,7 @@ impl Relay {
         }
         let url = match endpoint.trim_end_matches('/') {
             "" if is_at_aws(service, &signed) => format!("https://{}/", signed.host_name()),
-            "" => return Err(format!("invalid {} hostname: {}", service.to_uppercase(), quote(signed.host_name()))),
+            "" => return Err(format!("invalid {} hostname: {}", service.upper_case(), quote(signed.host_name()))),
             endpoint => format!("{endpoint}/"),
         };
         check_action(api, &request.body)?;
