@@ -325,4 +325,14 @@ mod tests {
         );
         assert!(super::compile_regex("(").is_err());
     }
+
+    /// `apply` compiles a template. If an update of `regex` accepts other patterns, that needs a feature level.
+    #[test]
+    fn the_regex_library_accepts_the_same_patterns() {
+        let accepts = |pattern: &str| super::compile_regex(pattern).is_ok();
+        // These scripts are new in Unicode 16 and 17.
+        assert_eq!([r"\p{Garay}", r"\p{Sidetic}"].map(accepts), [true, false]);
+        // The size limit counts the library's own structures.
+        assert_eq!([r"\pL{24}", r"\pL{25}"].map(accepts), [true, false]);
+    }
 }
