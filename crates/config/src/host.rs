@@ -84,6 +84,7 @@ mod tests {
     fn host() -> Host {
         let entry = |interface: &str, address: &str, prefix_length, loopback| InterfaceAddress {
             interface: interface.to_owned(),
+            label: None,
             address: address.parse().expect("address"),
             prefix_length,
             flags: InterfaceFlags { up: true, loopback, ..InterfaceFlags::default() },

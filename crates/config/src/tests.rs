@@ -13,6 +13,7 @@ use super::{Flags, Format, Host, Loaded, Runtime, Sources, load};
 fn host() -> Host {
     let entry = |interface: &str, address: &str, loopback| InterfaceAddress {
         interface: interface.to_owned(),
+        label: None,
         address: address.parse().expect("address"),
         prefix_length: 24,
         flags: InterfaceFlags { up: true, loopback, ..InterfaceFlags::default() },

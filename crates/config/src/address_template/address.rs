@@ -12,6 +12,7 @@ use go::Cidr;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Address {
     pub interface: String,
+    pub label: Option<String>,
     pub flags: InterfaceFlags,
     pub ip: IpAddr,
     /// The length of the network's prefix.
@@ -22,6 +23,7 @@ impl From<&InterfaceAddress> for Address {
     fn from(entry: &InterfaceAddress) -> Address {
         Address {
             interface: entry.interface.clone(),
+            label: entry.label.clone(),
             flags: entry.flags,
             ip: entry.address,
             prefix: entry.prefix_length.min(width(entry.address)),

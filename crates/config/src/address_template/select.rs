@@ -27,7 +27,9 @@ pub(super) fn split(selector: &str, parameter: &str, list: &[Address]) -> Result
         }
         "name" => {
             let pattern = pattern("name")?;
-            by(&|address| pattern.is_match(&address.interface))
+            // Go knows no labels, so a label counts only if the pattern spells it out.
+            let is_named = |label: &String| parameter.contains(label) && pattern.is_match(label);
+            by(&|address| pattern.is_match(&address.interface) || address.label.as_ref().is_some_and(is_named))
         }
         "port" => {
             let pattern = pattern("port")?;

@@ -31,6 +31,7 @@ fn interfaces() -> Vec<InterfaceAddress> {
     ];
     let entry = |(interface, flags, address, prefix_length): (&str, _, &str, _)| InterfaceAddress {
         interface: interface.to_owned(),
+        label: None,
         address: address.parse().expect("an address"),
         prefix_length,
         flags,

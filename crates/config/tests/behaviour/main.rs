@@ -14,6 +14,7 @@ use config::{Flags, Format, Loaded, Sources, load};
 fn host() -> Host {
     let ethernet = InterfaceAddress {
         interface: "eth0".to_owned(),
+        label: None,
         address: "10.0.0.5".parse().expect("an address"),
         prefix_length: 24,
         flags: InterfaceFlags { up: true, ..InterfaceFlags::default() },

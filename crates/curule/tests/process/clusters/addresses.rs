@@ -36,6 +36,23 @@ fn a_wildcard_is_every_address_of_the_machine() {
     });
 }
 
+/// ifupdown and keepalived label addresses. The C library reports such a label as the name of an interface.
+#[test]
+fn a_labelled_address_belongs_to_its_interface() {
+    in_own_network(|net| {
+        let node = net.node(1);
+        node.run("ip address add 10.6.0.5/24 dev lan label lan:1");
+
+        let by_interface =
+            r#"GetAllInterfaces | include "name" "^lan$" | include "network" "10.6.0.0/24" | attr "address""#;
+        for template in [by_interface, r#"GetInterfaceIP "lan:1""#] {
+            let home = node.houses(Home::dev()).flag(format!("-advertise-wan={{{{ {template} }}}}"));
+            let own = home.start().get("/v1/agent/self").json();
+            assert_eq!(own["DebugConfig"]["AdvertiseAddrWAN"], "10.6.0.5", "{template}");
+        }
+    });
+}
+
 /// Limits and logs use a client's IPv4 address, though the socket is an IPv6 one.
 #[test]
 fn ipv4_clients_are_known_by_their_address() {

@@ -13,6 +13,8 @@ pub use self::system::{default_interface, host_name, hosts, interfaces, nsswitch
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InterfaceAddress {
     pub interface: String,
+    /// On Linux, an IPv4 address may have a label, such as `eth0:1`.
+    pub label: Option<String>,
     pub address: IpAddr,
     pub prefix_length: u32,
     pub flags: InterfaceFlags,

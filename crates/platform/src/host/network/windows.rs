@@ -61,7 +61,13 @@ fn addresses_of(adapter: &Adapter) -> impl Iterator<Item = InterfaceAddress> {
         let length =
             adapter.prefixes().iter().filter(holds).map(|(_, length)| *length).filter(|length| *length > 0).min();
         let prefix_length = length.unwrap_or(if address.is_ipv4() { 32 } else { 128 });
-        InterfaceAddress { interface: adapter.friendly_name().to_owned(), address: *address, prefix_length, flags }
+        InterfaceAddress {
+            interface: adapter.friendly_name().to_owned(),
+            label: None,
+            address: *address,
+            prefix_length,
+            flags,
+        }
     })
 }
 
