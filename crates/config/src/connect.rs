@@ -64,6 +64,14 @@ impl Runtime {
         self.is_on("auto_encrypt.tls") || self.is_on("auto_config.enabled")
     }
 
+    /// Whether gRPC uses that certificate. Compat: Consul always does on `ports.grpc_tls`. Here it is the default only
+    /// without `ports.grpc`, because `connect envoy` prefers the TLS port, and then needs a CA file.
+    #[must_use]
+    pub fn grpc_uses_issued_certificate(&self) -> bool {
+        let has_only_tls = self.merged.has("ports.grpc_tls") && self.ports.grpc.is_none();
+        self.merged.bool("tls.grpc.use_auto_cert").unwrap_or(self.is_enrolled() && has_only_tls)
+    }
+
     /// Whether this server gives certificates to client agents.
     #[must_use]
     pub fn enrolls_agents(&self) -> bool {

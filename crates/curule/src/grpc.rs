@@ -34,7 +34,7 @@ pub(crate) fn server_methods(runtime: &Runtime, agent: &Agent) -> impl Iterator<
 
 /// The ports that this configuration serves.
 pub(crate) fn ports(runtime: &Runtime) -> GrpcPorts {
-    let is_issued = runtime.is_enrolled() && runtime.merged.bool("tls.grpc.use_auto_cert") == Some(true);
+    let is_issued = runtime.is_enrolled() && runtime.grpc_uses_issued_certificate();
     let has_certificate = is_issued || runtime.tls.grpc.identity.is_some();
     // Before Consul 1.14, a certificate turned TLS on for `ports.grpc`.
     let may_mean_tls = has_certificate && !names_tls_port(runtime);
@@ -110,7 +110,11 @@ fn warn_of_unserved(runtime: &Runtime, served: GrpcPorts) {
         );
     }
     if served.tls != runtime.ports.grpc_tls && names_tls_port(runtime) {
-        tracing::warn!(target: "agent", "ports.grpc_tls is set but no certificate is configured; gRPC over TLS is off");
+        let advice = if runtime.is_enrolled() { ". Set tls.grpc.use_auto_cert to use the issued one" } else { "" };
+        tracing::warn!(
+            target: "agent",
+            "ports.grpc_tls is set but no certificate is configured; gRPC over TLS is off{advice}"
+        );
     }
 }
 

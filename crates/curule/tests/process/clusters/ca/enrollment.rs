@@ -53,6 +53,28 @@ fn auto_encrypt_gives_a_certificate_for_rpc_and_https_and_renews_it() {
     });
 }
 
+/// Envoy could not reach such an agent otherwise.
+#[test]
+fn the_only_grpc_port_uses_the_issued_certificate_by_default() {
+    let authority = Authority::new();
+    let (_home, server) =
+        agent("s", &["-server", "-bootstrap", "-hcl", ALLOW], &authority.config("server", STRICT), None);
+    let config = format!("auto_encrypt {{ tls = true }} retry_join = [{:?}]", pool(&server, false));
+
+    let cases = [(None, "", true), (None, "use_auto_cert = false", false), (Some(free_port()), "", false)];
+    for (at, (plain, setting, is_served)) in cases.into_iter().enumerate() {
+        let port = free_port();
+        let home = client(&authority, &format!("c{at}"), &config)
+            .config(&format!("tls {{ grpc {{ {setting} }} }}"))
+            .flag(format!("-server-port={}", rpc_address(&server).port()))
+            .flag(format!("-grpc-port={}", plain.map_or(-1, i32::from)))
+            .flag(format!("-grpc-tls-port={port}"));
+
+        let announced = get(&home.start_alone(), "/v1/agent/self")["xDS"]["Ports"]["TLS"].clone();
+        assert_eq!(announced == port, is_served, "case {at}: {announced}");
+    }
+}
+
 #[test]
 fn a_caller_without_an_agent_certificate_can_only_ask_for_one() {
     let authority = Authority::new();
