@@ -12,6 +12,8 @@ pub mod clocks;
 pub mod files;
 pub mod host;
 pub mod listeners;
+#[cfg(target_os = "linux")]
+mod netlink;
 pub mod profile;
 pub mod programs;
 pub mod service;

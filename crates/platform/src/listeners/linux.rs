@@ -3,28 +3,17 @@
 use std::io;
 use std::net::SocketAddr;
 
-use netlink_packet_core::{NLM_F_DUMP, NLM_F_REQUEST, NetlinkHeader, NetlinkMessage, NetlinkPayload};
 use netlink_packet_sock_diag::inet::{ExtensionFlags, InetRequest, SocketId, StateFlags};
 use netlink_packet_sock_diag::{AF_INET, AF_INET6, IPPROTO_TCP, SockDiagMessage};
-use netlink_sys::Socket;
 use nix::libc::NETLINK_SOCK_DIAG;
 
-/// The kernel sends at most this much at once.
-const DATAGRAM_BYTES: usize = 32 << 10;
-/// That is enough for a million sockets.
-const DATAGRAMS_MAX: usize = 4096;
+use crate::netlink::Netlink;
 
-pub struct Listeners {
-    socket: Socket,
-    datagram: Vec<u8>,
-}
+pub struct Listeners(Netlink);
 
 impl Listeners {
     pub fn open() -> io::Result<Self> {
-        let socket = Socket::new(NETLINK_SOCK_DIAG)?;
-        socket.bind_auto()?;
-        socket.connect(&netlink_sys::SocketAddr::new(0, 0))?;
-        Ok(Listeners { socket, datagram: vec![0; DATAGRAM_BYTES] })
+        Netlink::open(NETLINK_SOCK_DIAG).map(Listeners)
     }
 
     /// After an error, open a new one: a part of the response may be left.
@@ -38,47 +27,14 @@ impl Listeners {
     fn dump(&mut self, family: u8, socket_id: SocketId, found: &mut Vec<SocketAddr>) -> io::Result<()> {
         let extensions = ExtensionFlags::empty();
         let request = InetRequest { family, protocol: IPPROTO_TCP, extensions, states: StateFlags::LISTEN, socket_id };
-        self.socket.send(&encode(request), 0)?;
 
-        for _ in 0..DATAGRAMS_MAX {
-            let length = self.socket.recv(&mut self.datagram, 0)?;
-            if read_datagram(&self.datagram[..length], found)? {
-                return Ok(());
-            }
-        }
-        Err(io::Error::other("there are too many listening sockets"))
-    }
-}
-
-fn encode(request: InetRequest) -> Vec<u8> {
-    let mut header = NetlinkHeader::default();
-    header.flags = NLM_F_REQUEST | NLM_F_DUMP;
-    let mut message = NetlinkMessage::new(header, SockDiagMessage::InetRequest(request).into());
-    message.finalize();
-
-    let mut bytes = vec![0; message.buffer_len()];
-    message.serialize(&mut bytes);
-    bytes
-}
-
-/// Returns whether it is the last one.
-fn read_datagram(mut rest: &[u8], found: &mut Vec<SocketAddr>) -> io::Result<bool> {
-    while !rest.is_empty() {
-        let message = NetlinkMessage::<SockDiagMessage>::deserialize(rest).map_err(io::Error::other)?;
-        rest = rest.get((message.header.length as usize).max(1).next_multiple_of(4)..).unwrap_or_default();
-
-        match message.payload {
-            NetlinkPayload::InnerMessage(SockDiagMessage::InetResponse(response)) => {
+        self.0.dump(SockDiagMessage::InetRequest(request), |row| {
+            if let SockDiagMessage::InetResponse(response) = row {
                 let id = &response.header.socket_id;
                 found.push(SocketAddr::new(id.source_address.to_canonical(), id.source_port));
             }
-            NetlinkPayload::Done(done) if done.code < 0 => return Err(io::Error::from_raw_os_error(-done.code)),
-            NetlinkPayload::Done(_) => return Ok(true),
-            NetlinkPayload::Error(error) => return Err(error.to_io()),
-            _ => {}
-        }
+        })
     }
-    Ok(false)
 }
 
 #[cfg(test)]

@@ -42,13 +42,22 @@ fn a_labelled_address_belongs_to_its_interface() {
     in_own_network(|net| {
         let node = net.node(1);
         node.run("ip address add 10.6.0.5/24 dev lan label lan:1");
+        node.run("ip address add 10.6.1.5/24 dev lan label vip");
+        node.run("ip address add 10.6.2.5/24 dev lan label lo");
 
-        let by_interface =
-            r#"GetAllInterfaces | include "name" "^lan$" | include "network" "10.6.0.0/24" | attr "address""#;
-        for template in [by_interface, r#"GetInterfaceIP "lan:1""#] {
+        let by_interface = |network: &str| {
+            format!(r#"GetAllInterfaces | include "name" "^lan$" | include "network" "{network}" | attr "address""#)
+        };
+        for (template, address) in [
+            (by_interface("10.6.0.0/24"), "10.6.0.5"),
+            (by_interface("10.6.1.0/24"), "10.6.1.5"),
+            (by_interface("10.6.2.0/24"), "10.6.2.5"),
+            (r#"GetInterfaceIP "lan:1""#.to_owned(), "10.6.0.5"),
+            (r#"GetInterfaceIP "vip""#.to_owned(), "10.6.1.5"),
+        ] {
             let home = node.houses(Home::dev()).flag(format!("-advertise-wan={{{{ {template} }}}}"));
             let own = home.start().get("/v1/agent/self").json();
-            assert_eq!(own["DebugConfig"]["AdvertiseAddrWAN"], "10.6.0.5", "{template}");
+            assert_eq!(own["DebugConfig"]["AdvertiseAddrWAN"], address, "{template}");
         }
     });
 }

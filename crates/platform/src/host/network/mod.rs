@@ -1,5 +1,7 @@
 //! This machine's name, network interfaces and name servers.
 
+#[cfg(target_os = "linux")]
+mod labels;
 #[cfg_attr(unix, path = "unix.rs")]
 #[cfg_attr(windows, path = "windows.rs")]
 mod system;
@@ -13,7 +15,7 @@ pub use self::system::{default_interface, host_name, hosts, interfaces, nsswitch
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InterfaceAddress {
     pub interface: String,
-    /// On Linux, an IPv4 address may have a label, such as `eth0:1`.
+    /// On Linux, an IPv4 address may have a label, such as `eth0:1` or `vip`.
     pub label: Option<String>,
     pub address: IpAddr,
     pub prefix_length: u32,

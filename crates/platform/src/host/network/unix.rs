@@ -45,13 +45,8 @@ pub fn interfaces() -> Vec<InterfaceAddress> {
     let mut order: Vec<String> = Vec::new();
     let mut addresses = Vec::new();
     for entry in found {
-        // The system gives an address's label as its name. The name of an interface has no colon.
-        let (interface, label) = match entry.interface_name.split_once(':') {
-            Some((interface, _)) => (interface.to_owned(), Some(entry.interface_name)),
-            None => (entry.interface_name, None),
-        };
-        if !order.contains(&interface) {
-            order.push(interface.clone());
+        if !order.contains(&entry.interface_name) {
+            order.push(entry.interface_name.clone());
         }
 
         let Some(address) = entry.address.as_ref().and_then(ip_of) else { continue };
@@ -70,8 +65,17 @@ pub fn interfaces() -> Vec<InterfaceAddress> {
             multicast: has(Flags::IFF_MULTICAST),
             running: has(Flags::IFF_RUNNING),
         };
-        addresses.push(InterfaceAddress { interface, label, address, prefix_length, flags });
+        addresses.push(InterfaceAddress {
+            interface: entry.interface_name,
+            label: None,
+            address,
+            prefix_length,
+            flags,
+        });
     }
+
+    #[cfg(target_os = "linux")]
+    super::labels::separate(&mut addresses);
     addresses.sort_by_key(|entry| order.iter().position(|name| *name == entry.interface));
     addresses
 }
