@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 
 use net::http_client::Proxies;
 use net::tls::{PemIdentity, Settings};
-use yaml_rust2::{Yaml, YamlLoader};
+use serde_json::Value;
 
 use super::user;
-use super::yaml::{content, items, text};
+use super::yaml::{self, content, is_true, items, text};
 use crate::arguments::Arguments;
 use crate::local;
 use crate::request::ProviderClient;
@@ -25,8 +25,8 @@ pub(crate) struct Access {
 
 /// The current context of a kubeconfig.
 pub(super) struct Context {
-    pub cluster: Yaml,
-    pub user: Yaml,
+    pub cluster: Value,
+    pub user: Value,
     /// Relative paths begin here.
     pub directory: PathBuf,
 }
@@ -70,12 +70,13 @@ async fn of_pod(server: String) -> Access {
 }
 
 async fn load(path: &Path) -> Result<(Context, Access), String> {
-    let documents = YamlLoader::load_from_str(local::read(path).await?.trim_start_matches('\u{feff}'));
-    let documents = documents.map_err(|error| format!("invalid YAML in line {}", error.marker().line()))?;
-    let config = documents.first().ok_or("the file is empty")?;
+    let config = &yaml::parse(&local::read(path).await?)?;
     let context = named(config, "context", &config["current-context"])?;
     let cluster = named(config, "cluster", &context["cluster"])?;
-    let user = if text(&context["user"]).is_some() { named(config, "user", &context["user"])? } else { &Yaml::Null };
+    // Compat: a user that the file lacks has no credentials.
+    let user = text(&context["user"]).and_then(|_| named(config, "user", &context["user"]).ok());
+    let user = user.unwrap_or(&Value::Null);
+
     let directory = path.parent().unwrap_or(path);
     let identity =
         content(user, "client-certificate", directory).await?.zip(content(user, "client-key", directory).await?);
@@ -83,7 +84,7 @@ async fn load(path: &Path) -> Result<(Context, Access), String> {
         ca_pem: content(cluster, "certificate-authority", directory).await?,
         identity_pem: identity.map(|(certificate, key)| PemIdentity { certificate, key }),
         server_name: text(&cluster["tls-server-name"]).map(str::to_owned),
-        skip_verify: cluster["insecure-skip-tls-verify"].as_bool() == Some(true),
+        skip_verify: is_true(&cluster["insecure-skip-tls-verify"]),
         ..Settings::default()
     };
     let server = match text(&cluster["server"]).ok_or("the cluster has no server")? {
@@ -98,8 +99,7 @@ async fn load(path: &Path) -> Result<(Context, Access), String> {
 }
 
 /// The context, cluster or user with this name.
-fn named<'a>(config: &'a Yaml, kind: &'a str, name: &Yaml) -> Result<&'a Yaml, String> {
-    let list = config.as_hash().and_then(|config| config.get(&Yaml::String(format!("{kind}s"))));
-    let entry = list.and_then(|list| items(list).find(|entry| entry["name"] == *name));
+fn named<'a>(config: &'a Value, kind: &str, name: &Value) -> Result<&'a Value, String> {
+    let entry = items(&config[format!("{kind}s")]).find(|entry| entry["name"] == *name);
     entry.map(|entry| &entry[kind]).ok_or_else(|| format!("there is no {kind} {:?}", text(name).unwrap_or_default()))
 }

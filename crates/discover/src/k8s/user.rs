@@ -3,10 +3,9 @@
 use net::tls::PemIdentity;
 use serde_json::{Value, json};
 use tokio::process::Command;
-use yaml_rust2::Yaml;
 
 use super::kubeconfig::{Access, Context};
-use super::yaml::{items, text};
+use super::yaml::{is_true, items, text};
 use crate::local;
 use crate::request::{decode, encoded};
 
@@ -23,8 +22,8 @@ pub(super) async fn authenticate(context: &Context, access: &mut Access) -> Resu
     add("User", impersonated);
     text(&user["as-uid"]).into_iter().for_each(|id| add("Uid", id));
     items(&user["as-groups"]).filter_map(text).for_each(|group| add("Group", group));
-    for (key, values) in user["as-user-extra"].as_hash().into_iter().flatten() {
-        let name = format!("Extra-{}", encoded(text(key).unwrap_or_default()));
+    for (key, values) in user["as-user-extra"].as_object().into_iter().flatten() {
+        let name = format!("Extra-{}", encoded(key));
         items(values).filter_map(text).for_each(|value| add(&name, value));
     }
     Ok(())
@@ -62,14 +61,14 @@ async fn authorization(Context { user, directory, .. }: &Context) -> Result<Opti
 async fn run_plugin(program: &str, context: &Context, access: &mut Access) -> Result<(), String> {
     let exec = &context.user["exec"];
     let mut spec = json!({"interactive": false});
-    if exec["provideClusterInfo"].as_bool() == Some(true) {
+    if is_true(&exec["provideClusterInfo"]) {
         spec["cluster"] = cluster_for_plugin(&context.cluster, access);
     }
     let request = json!({"apiVersion": text(&exec["apiVersion"]), "kind": "ExecCredential", "spec": spec});
     let mut command =
         Command::new(if program.contains('/') { context.directory.join(program) } else { program.into() });
     command
-        .args(items(&exec["args"]).filter_map(Yaml::as_str))
+        .args(items(&exec["args"]).filter_map(Value::as_str))
         .envs(items(&exec["env"]).filter_map(|variable| text(&variable["name"]).zip(variable["value"].as_str())))
         .env("KUBERNETES_EXEC_INFO", request.to_string());
     let credential: Value = decode(program, &local::output(program, command).await?)?;
@@ -85,26 +84,14 @@ async fn run_plugin(program: &str, context: &Context, access: &mut Access) -> Re
     Ok(())
 }
 
-fn cluster_for_plugin(cluster: &Yaml, access: &Access) -> Value {
-    let own = |entry: &&Yaml| text(&entry["name"]) == Some("client.authentication.k8s.io/exec");
+fn cluster_for_plugin(cluster: &Value, access: &Access) -> Value {
+    let own = |entry: &&Value| text(&entry["name"]) == Some("client.authentication.k8s.io/exec");
     json!({
         "server": access.server,
         "tls-server-name": access.tls.server_name,
         "insecure-skip-tls-verify": access.tls.skip_verify,
         "certificate-authority-data": access.tls.ca_pem.as_ref().map(|pem| wire::base64::encode(pem.as_bytes())),
         "proxy-url": text(&cluster["proxy-url"]),
-        "config": items(&cluster["extensions"]).find(own).map(|entry| as_json(&entry["extension"])),
+        "config": items(&cluster["extensions"]).find(own).map(|entry| &entry["extension"]),
     })
-}
-
-fn as_json(value: &Yaml) -> Value {
-    match value {
-        Yaml::String(text) => text.as_str().into(),
-        Yaml::Boolean(is_set) => (*is_set).into(),
-        Yaml::Integer(number) => (*number).into(),
-        Yaml::Real(_) => value.as_f64().into(),
-        Yaml::Array(list) => list.iter().map(as_json).collect(),
-        Yaml::Hash(map) => map.iter().filter_map(|(key, value)| Some((key.as_str()?, as_json(value)))).collect(),
-        Yaml::Alias(_) | Yaml::Null | Yaml::BadValue => Value::Null,
-    }
 }

@@ -1,22 +1,49 @@
-//! Values in a kubeconfig.
+//! Reads a kubeconfig as Go does: YAML 1.1 becomes JSON.
+//!
+//! Invariants: an error quotes nothing of the file, which holds secrets.
 
+use std::fmt;
 use std::path::Path;
 
-use yaml_rust2::Yaml;
+use serde::de::{
+    Deserialize, Deserializer, EnumAccess, Error, IgnoredAny, MapAccess, SeqAccess, VariantAccess, Visitor,
+};
+use serde_json::{Map, Value};
 
 use crate::local;
 
+const MERGE_KEY: &str = "<<";
+/// YAML 1.2 and the library read these as text.
+const OLDER_WORDS_FOR_TRUE: [&str; 8] = ["y", "Y", "yes", "Yes", "YES", "on", "On", "ON"];
+
+/// The first document of a file.
+pub(super) fn parse(file: &str) -> Result<Value, String> {
+    let first = yaml_serde::Deserializer::from_str(file.trim_start_matches('\u{feff}')).next();
+    match first.map(Node::deserialize).transpose() {
+        Ok(None | Some(Node(Value::Null))) => Err("the file is empty".to_owned()),
+        Ok(Some(Node(document))) => Ok(document),
+        Err(error) => Err(match error.location() {
+            Some(place) => format!("invalid YAML in line {}", place.line()),
+            None => "invalid YAML: an alias is repeated too often".to_owned(),
+        }),
+    }
+}
+
 /// A string, unless it is missing or empty.
-pub(super) fn text(value: &Yaml) -> Option<&str> {
+pub(super) fn text(value: &Value) -> Option<&str> {
     value.as_str().filter(|text| !text.is_empty())
 }
 
-pub(super) fn items(list: &Yaml) -> impl Iterator<Item = &Yaml> {
-    list.as_vec().into_iter().flatten()
+pub(super) fn is_true(value: &Value) -> bool {
+    *value == true || value.as_str().is_some_and(|word| OLDER_WORDS_FOR_TRUE.contains(&word))
+}
+
+pub(super) fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
 }
 
 /// Text that is given in base64 as `<key>-data`, or in the file that `<key>` names.
-pub(super) async fn content(section: &Yaml, key: &str, directory: &Path) -> Result<Option<String>, String> {
+pub(super) async fn content(section: &Value, key: &str, directory: &Path) -> Result<Option<String>, String> {
     let inline = format!("{key}-data");
     let Some(data) = text(&section[inline.as_str()]) else {
         let Some(file) = text(&section[key]) else { return Ok(None) };
@@ -24,4 +51,100 @@ pub(super) async fn content(section: &Yaml, key: &str, directory: &Path) -> Resu
     };
     let bytes = wire::base64::decode(data.as_bytes()).map_err(|error| format!("{inline}: {error}"))?;
     Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
+}
+
+/// A value whose merge keys are resolved. The library's own value refuses repeated keys.
+struct Node(Value);
+
+impl<'de> Deserialize<'de> for Node {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(AsJson).map(Node)
+    }
+}
+
+struct AsJson;
+
+impl<'de> Visitor<'de> for AsJson {
+    type Value = Value;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a YAML value")
+    }
+
+    fn visit_none<E>(self) -> Result<Value, E> {
+        Ok(Value::Null)
+    }
+
+    fn visit_unit<E>(self) -> Result<Value, E> {
+        Ok(Value::Null)
+    }
+
+    fn visit_bool<E>(self, value: bool) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_i64<E>(self, value: i64) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_u64<E>(self, value: u64) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_i128<E>(self, value: i128) -> Result<Value, E> {
+        Ok((value as f64).into())
+    }
+
+    fn visit_u128<E>(self, value: u128) -> Result<Value, E> {
+        Ok((value as f64).into())
+    }
+
+    fn visit_f64<E>(self, value: f64) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_str<E>(self, value: &str) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    /// A value with a tag, such as `!secret`. The tag is ignored.
+    fn visit_enum<A: EnumAccess<'de>>(self, tagged: A) -> Result<Value, A::Error> {
+        let (IgnoredAny, value) = tagged.variant()?;
+        value.newtype_variant().map(|Node(value)| value)
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Value, A::Error> {
+        let mut list = Vec::new();
+        while let Some(Node(element)) = elements.next_element()? {
+            list.push(element);
+        }
+        Ok(list.into())
+    }
+
+    /// Compat: the last of several values for a key counts, also if it comes from a merge.
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
+        let mut map = Map::new();
+        while let Some((Node(key), Node(value))) = entries.next_entry()? {
+            match key {
+                Value::String(key) if key == MERGE_KEY => merge(&mut map, value)?,
+                Value::String(key) => drop(map.insert(key, value)),
+                key => drop(map.insert(key.to_string(), value)),
+            }
+        }
+        Ok(map.into())
+    }
+}
+
+/// In a list of maps, the first one takes precedence.
+fn merge<E: Error>(map: &mut Map<String, Value>, merged: Value) -> Result<(), E> {
+    let sources = match merged {
+        Value::Array(sources) => sources,
+        source => vec![source],
+    };
+
+    for source in sources.into_iter().rev() {
+        let Value::Object(entries) = source else { return Err(E::custom("only maps can be merged")) };
+        map.extend(entries);
+    }
+    Ok(())
 }

@@ -85,3 +85,56 @@ async fn a_plugin_learns_the_cluster_and_may_return_a_certificate() {
     let cluster = &request["spec"]["cluster"];
     assert!(cluster["server"] == "https://a" && cluster["config"] == json!({"b": [1]}), "{request}");
 }
+
+/// Consul 1.16.3 reads all of these, and sends these tokens.
+#[tokio::test]
+async fn a_kubeconfig_is_read_as_leniently_as_in_go() {
+    const START: &str = "current-context: a\ncontexts: [{ name: a, context: { cluster: c, user: u } }]\n\
+                         clusters: [{ name: c, cluster: { server: 'https://a' } }]\n";
+
+    let api = MockServer::start(Vec::new()).await;
+    let mut results = Vec::new();
+    let cases = [
+        ("base: &base { token: t }\nusers:\n- name: u\n  user:\n    <<: *base", Some("t")),
+        ("base: &base { token: old }\nusers:\n- name: u\n  user:\n    <<: *base\n    token: t", Some("t")),
+        ("users: [{ name: u, user: { <<: [{ token: t }, { token: old }] } }]", Some("t")),
+        ("users:\n- name:\tu\n  user:\n    token:\tt", Some("t")),
+        ("users: [{ name: u, user: { token: old, token: t } }]", Some("t")),
+        ("users:\n- name: u\n  user: {\n  token: t\n}", Some("t")),
+        ("users: [{ name: u, user: { token: t } }]\n---\nusers: [", Some("t")),
+        ("users: null", None),
+    ];
+    for (users, _) in cases {
+        api.write(".kube/config", &format!("{START}{users}\n"));
+        results.push(loaded(&api, "", &[]).await.map(|access| access.headers));
+    }
+
+    let header = |token| ("Authorization".to_owned(), format!("Bearer {token}"));
+    assert_eq!(results, cases.map(|(_, token)| Ok(Vec::from_iter(token.map(header)))));
+}
+
+#[tokio::test]
+async fn a_kubeconfig_has_the_booleans_of_yaml_1_1() {
+    let api = MockServer::start(Vec::new()).await;
+    for (word, is_on) in [("yes", true), ("On", true), ("TRUE", true), ("no", false), ("'true'", false)] {
+        api.write(".kube/config", &config(&format!("server: 'https://a', insecure-skip-tls-verify: {word}"), ""));
+        assert_eq!(loaded(&api, "", &[]).await.unwrap().tls.skip_verify, is_on, "{word}");
+    }
+}
+
+#[tokio::test]
+async fn a_broken_kubeconfig_is_refused_without_quoting_it() {
+    let api = MockServer::start(Vec::new()).await;
+    let doubled = (1..40).map(|at| format!("a{at}: &a{at} [*a{0}, *a{0}]\n", at - 1));
+    for (text, cause) in [
+        ("a: 1\ntoken: secret: b\n".to_owned(), "invalid YAML in line 2"),
+        ("a: 1\nuser: { <<: secret }\n".to_owned(), "invalid YAML in line 2"),
+        (format!("a0: &a0 secret\n{}", doubled.collect::<String>()), "invalid YAML"),
+        ("[".repeat(1000), "invalid YAML in line 1"),
+        ("# secret\n".to_owned(), "the file is empty"),
+    ] {
+        api.write(".kube/config", &text);
+        let error = loaded(&api, "", &[]).await.err().unwrap();
+        assert!(error.contains(cause) && !error.contains("secret"), "{error}");
+    }
+}
