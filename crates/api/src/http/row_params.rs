@@ -79,7 +79,7 @@ pub fn peer(req: &Request) -> String {
 #[must_use]
 pub fn tags(req: &Request) -> Vec<String> {
     let mut seen = BTreeSet::new();
-    req.params("tag").filter(|tag| seen.insert(tag.lower_case())).map(str::to_owned).collect()
+    req.params("tag").filter(|tag| seen.insert(tag.caseless())).map(str::to_owned).collect()
 }
 
 /// `?near`: a node name, or `_agent`.

@@ -46,7 +46,7 @@ impl StreamView {
     fn wants(&self, record: &Value) -> bool {
         match &self.subject {
             Subject::Service { tags, passing_only, .. } => {
-                let has = |tag: &String| tags_of(record).any(|own| own.lower_case() == tag.lower_case());
+                let has = |tag: &String| tags_of(record).any(|own| own.caseless() == tag.caseless());
                 let passes = elements(&record["Checks"]).all(|check| check["Status"] == PASSING);
                 tags.iter().all(has) && (passes || !passing_only)
             }

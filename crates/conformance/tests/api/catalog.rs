@@ -81,6 +81,20 @@ fn one_request_brings_node_service_and_checks() {
 }
 
 #[test]
+fn turkish_and_greek_tags_are_matched_without_case() {
+    let name = unique("node");
+    let service = unique("tagged");
+    let _undo = node(&name);
+    register(&json!({"Node": name, "Address": "10.1.1.1", "Service": {"Service": service, "Tags": ["İZMİR", "ΟΣ"]}}));
+
+    // The second one is `οσ`.
+    for (tag, count) in [("izmir", 1), ("%CE%BF%CF%83", 1), ("izmit", 0)] {
+        let rows = agent().get(format!("/v1/catalog/service/{service}?tag={tag}")).json();
+        assert_eq!(rows.as_array().map(Vec::len), Some(count), "{tag}");
+    }
+}
+
+#[test]
 fn tags_are_matched_without_case_and_all_of_them() {
     let (name, service) = (unique("node"), unique("tagged"));
     let _undo = node(&name);

@@ -71,8 +71,10 @@ fn a_definition_is_kept_with_every_member() {
 #[test]
 fn execution_leaves_out_what_fails() {
     let service = unique("query-run");
-    let _nodes =
-        instances(&service, &[("ok", &["a", "b"], "passing"), ("warn", &["a"], "warning"), ("bad", &[], "critical")]);
+    let _nodes = instances(
+        &service,
+        &[("ok", &["a", "b"], "passing"), ("warn", &["a", "İZMİR"], "warning"), ("bad", &[], "critical")],
+    );
     let run = |rest: Value| {
         let mut body = json!({"Name": unique("q"), "Service": {"Service": service}});
         for (member, value) in rest.as_object().expect("a map") {
@@ -86,6 +88,7 @@ fn execution_leaves_out_what_fails() {
     assert_eq!(run(json!({"Tags": ["a"]})), ["ok", "warn"]);
     assert_eq!(run(json!({"Tags": ["A", "b"]})), ["ok"]);
     assert_eq!(run(json!({"Tags": ["a", "!b"]})), ["warn"]);
+    assert_eq!(run(json!({"Tags": ["!izmir"]})), ["ok"]);
     assert_eq!(run(json!({"ServiceMeta": {"id": format!("{service}-ok")}})), ["ok"]);
     assert_eq!(run(json!({"NodeMeta": {"k": "none"}})), [""; 0]);
     assert_eq!(run(json!({"IgnoreCheckIDs": [format!("{service}-bad")]})), ["bad", "ok", "warn"]);

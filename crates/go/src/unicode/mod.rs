@@ -13,6 +13,9 @@ mod tests;
 use self::cases::{LOWER, UPPER};
 use self::classes::{ALPHABETIC, CASE_IGNORABLE, CASED, NUMERIC, PRINTABLE};
 
+/// Unicode's lower case of `İ` is an `i` with this mark.
+const DOT_ABOVE: char = '\u{307}';
+
 /// Replaces `str::to_lowercase` and `str::to_uppercase`. Like them, it uses Unicode's full mappings, which Go lacks.
 pub trait Case {
     #[must_use]
@@ -20,6 +23,11 @@ pub trait Case {
 
     #[must_use]
     fn upper_case(&self) -> String;
+
+    /// Two texts give the same result if their lower case is equal, by Unicode's rules or by Go's. Go has `i` for `İ`,
+    /// and no final sigma. Stored names cannot use this, because it would merge some of them.
+    #[must_use]
+    fn caseless(&self) -> String;
 }
 
 impl Case for str {
@@ -45,6 +53,22 @@ impl Case for str {
         }
 
         self.chars().flat_map(|letter| UPPER.apply(letter.to_ascii_uppercase())).collect()
+    }
+
+    fn caseless(&self) -> String {
+        if self.is_ascii() {
+            return self.to_ascii_lowercase();
+        }
+
+        let mut caseless = String::with_capacity(self.len());
+        for letter in self.chars().flat_map(lower_case_of) {
+            match letter {
+                'ς' => caseless.push('σ'),
+                DOT_ABOVE if caseless.ends_with('i') => {}
+                _ => caseless.push(letter),
+            }
+        }
+        caseless
     }
 }
 

@@ -20,6 +20,15 @@ fn every_character_keeps_its_case() {
 }
 
 #[test]
+fn a_caseless_text_equals_its_lower_case_of_unicode_and_of_go() {
+    for (text, unicode, go) in [("İZ", "i\u{307}z", "iz"), ("ΟΣ", "ος", "οσ"), ("ÄB", "äb", "äb")] {
+        assert_eq!([unicode.caseless(), go.caseless()], [text.caseless(), text.caseless()]);
+    }
+    assert_ne!("ı".caseless(), "i".caseless());
+    assert_ne!("z\u{307}".caseless(), "z".caseless());
+}
+
+#[test]
 fn every_character_keeps_its_classes() {
     assert_eq!(hash_of_class(is_alphabetic), 0xafc6_9317_491c_ad5b);
     assert_eq!(hash_of_class(is_numeric), 0xe6be_f922_b914_592d);

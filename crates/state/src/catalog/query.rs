@@ -83,8 +83,8 @@ impl ServiceQuery {
     #[must_use]
     pub fn wants_tags_of(&self, service: &NodeService) -> bool {
         let has = |wanted: &str| {
-            let wanted = wanted.lower_case();
-            service.tags.iter().any(|tag| tag.lower_case() == wanted)
+            let wanted = wanted.caseless();
+            service.tags.iter().any(|tag| tag.caseless() == wanted)
         };
         if !self.tag_filter || self.connect {
             true

@@ -145,12 +145,12 @@ impl PreparedQuery {
             .iter()
             .filter(|check| !ignored(&check.check_id))
             .all(|check| check.status != "critical" && (!asked.only_passing || check.status == "passing"));
-        let has_tag = |tag: &str| instance.service.tags.iter().any(|own| own.lower_case() == tag);
+        let has_tag = |tag: &str| instance.service.tags.iter().any(|own| own.caseless() == tag);
         healthy
             && holds(instance.node.meta.as_ref(), asked.node_meta.as_ref())
             && holds(instance.service.meta.as_ref(), asked.service_meta.as_ref())
             && asked.tags.iter().flatten().all(|tag| {
-                let tag = tag.lower_case();
+                let tag = tag.caseless();
                 tag.strip_prefix('!').map_or_else(|| has_tag(&tag), |tag| !has_tag(tag))
             })
     }
