@@ -80,6 +80,16 @@ pub struct Settings {
 pub struct GrpcPorts {
     pub plaintext: Option<u16>,
     pub tls: Option<u16>,
+    /// Otherwise, the operator has chosen no certificate for gRPC, and proxies may lack its CA.
+    pub prefers_tls: bool,
+}
+
+impl GrpcPorts {
+    /// The port for a proxy that was given neither an address nor a CA for gRPC.
+    #[must_use]
+    pub fn preferred(self) -> Option<u16> {
+        if self.prefers_tls { self.tls.or(self.plaintext) } else { self.plaintext.or(self.tls) }
+    }
 }
 
 /// Curule's own version. Everywhere else, "version" is the release of Consul that it is compatible with.

@@ -64,12 +64,10 @@ impl Runtime {
         self.is_on("auto_encrypt.tls") || self.is_on("auto_config.enabled")
     }
 
-    /// Whether gRPC uses that certificate. Compat: Consul always does on `ports.grpc_tls`. Here it is the default only
-    /// without `ports.grpc`, because `connect envoy` prefers the TLS port, and then needs a CA file.
+    /// Whether the operator has asked for that certificate for gRPC. `ports.grpc_tls` uses it in any case.
     #[must_use]
-    pub fn grpc_uses_issued_certificate(&self) -> bool {
-        let has_only_tls = self.merged.has("ports.grpc_tls") && self.ports.grpc.is_none();
-        self.merged.bool("tls.grpc.use_auto_cert").unwrap_or(self.is_enrolled() && has_only_tls)
+    pub fn asks_for_issued_grpc_certificate(&self) -> bool {
+        self.is_enrolled() && self.merged.bool("tls.grpc.use_auto_cert") == Some(true)
     }
 
     /// Whether this server gives certificates to client agents.

@@ -28,7 +28,6 @@ pub(crate) fn grpc(runtime: &Runtime, part: &Part) -> Result<Option<Acceptor>, S
     if runtime.ports.grpc_tls.is_none() {
         return Ok(None);
     }
-    let part = if runtime.grpc_uses_issued_certificate() { part } else { &Part::None };
     acceptor("grpc", &runtime.tls.grpc, settings::grpc_tls(runtime), part)
 }
 

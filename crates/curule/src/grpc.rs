@@ -34,13 +34,14 @@ pub(crate) fn server_methods(runtime: &Runtime, agent: &Agent) -> impl Iterator<
 
 /// The ports that this configuration serves.
 pub(crate) fn ports(runtime: &Runtime) -> GrpcPorts {
-    let is_issued = runtime.is_enrolled() && runtime.grpc_uses_issued_certificate();
-    let has_certificate = is_issued || runtime.tls.grpc.identity.is_some();
+    let asks_for_tls = runtime.asks_for_issued_grpc_certificate() || runtime.tls.grpc.identity.is_some();
     // Before Consul 1.14, a certificate turned TLS on for `ports.grpc`.
-    let may_mean_tls = has_certificate && !names_tls_port(runtime);
+    let may_mean_tls = asks_for_tls && !names_tls_port(runtime);
+
     GrpcPorts {
         plaintext: runtime.ports.grpc.filter(|_| !may_mean_tls),
-        tls: runtime.ports.grpc_tls.filter(|_| has_certificate || runtime.accepts_peers()),
+        tls: runtime.ports.grpc_tls.filter(|_| asks_for_tls || runtime.is_enrolled() || runtime.accepts_peers()),
+        prefers_tls: asks_for_tls,
     }
 }
 
@@ -110,11 +111,7 @@ fn warn_of_unserved(runtime: &Runtime, served: GrpcPorts) {
         );
     }
     if served.tls != runtime.ports.grpc_tls && names_tls_port(runtime) {
-        let advice = if runtime.is_enrolled() { ". Set tls.grpc.use_auto_cert to use the issued one" } else { "" };
-        tracing::warn!(
-            target: "agent",
-            "ports.grpc_tls is set but no certificate is configured; gRPC over TLS is off{advice}"
-        );
+        tracing::warn!(target: "agent", "ports.grpc_tls is set but no certificate is configured; gRPC over TLS is off");
     }
 }
 

@@ -62,7 +62,7 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
     let token = invocation.connect()?.token();
     let kind = gateway::kind(&invocation.parsed)?;
     let proxy_id = &proxy_id(invocation, kind)?;
-    let grpc_address = grpc_address(invocation)?;
+    let grpc_address = grpc_address(invocation, grpc_ca(invocation).is_some())?;
     if invocation.parsed.bool("enable-config-gen-logging") {
         invocation.io.log("DEBUG", "envoy", format_args!("proxy-id={proxy_id} grpc-addr={grpc_address}"));
     }
@@ -129,21 +129,25 @@ fn registered(
 
 /// The agent's socket, and its authorities if it uses TLS.
 fn agent(invocation: &Invocation<'_>, address: &str) -> Result<(AgentAddress, Option<String>), String> {
-    let first =
-        |sources: [(&str, &str); 2]| sources.iter().find_map(|(flag, variable)| invocation.setting(flag, variable));
-    let for_grpc = first([("grpc-ca-file", "CONSUL_GRPC_CACERT"), ("grpc-ca-path", "CONSUL_GRPC_CAPATH")]);
+    let for_grpc = grpc_ca(invocation);
     let (scheme, rest) = scheme_of(address)?;
     let (agent, ca) = match scheme {
         Scheme::Unix => (AgentAddress::Unix(rest.to_owned()), for_grpc),
         Scheme::Http => (AgentAddress::Tcp(resolve("-grpc-addr", rest)?), None),
         Scheme::Https => {
-            let ca = for_grpc.or_else(|| first([("ca-file", "CONSUL_CACERT"), ("ca-path", "CONSUL_CAPATH")]));
+            let ca = for_grpc.or_else(|| invocation.setting("ca-file", "CONSUL_CACERT"));
+            let ca = ca.or_else(|| invocation.setting("ca-path", "CONSUL_CAPATH"));
             let ca = ca
                 .ok_or_else(|| format!("{address} uses TLS, but no CA is given: set -grpc-ca-file or -grpc-ca-path"))?;
             (AgentAddress::Tcp(resolve("-grpc-addr", rest)?), Some(ca))
         }
     };
     Ok((agent, ca.as_deref().map(authorities).transpose()?))
+}
+
+fn grpc_ca(invocation: &Invocation<'_>) -> Option<String> {
+    let file = invocation.setting("grpc-ca-file", "CONSUL_GRPC_CACERT");
+    file.or_else(|| invocation.setting("grpc-ca-path", "CONSUL_GRPC_CAPATH"))
 }
 
 /// Envoy needs IP addresses. IPv4 is preferred, because agents listen on 127.0.0.1 by default.

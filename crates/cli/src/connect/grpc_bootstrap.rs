@@ -40,7 +40,7 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
         (true, false) => node["metadata"] = json!({TOKEN_KEY: token.expose()}),
         (false, _) => {}
     }
-    let address = grpc_address(invocation)?;
+    let address = grpc_address(invocation, grpc_ca(invocation).is_some())?;
     let (scheme, rest) = scheme_of(&address)?;
     let host =
         || net::dial::split_host_port(rest).map(|_| rest.to_owned()).map_err(|cause| format!("-grpc-addr: {cause}"));
@@ -57,11 +57,14 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
     Ok(0)
 }
 
+fn grpc_ca(invocation: &Invocation<'_>) -> Option<String> {
+    invocation.setting("grpc-ca-file", "CONSUL_GRPC_CACERT")
+}
+
 /// The client reads the files itself, and may run in another directory.
 fn tls(invocation: &Invocation<'_>, address: &str) -> Result<Value, String> {
     let absolute = |path: String| std::path::absolute(&path).map_err(|error| format!("{path}: {error}"));
-    let ca = invocation.setting("grpc-ca-file", "CONSUL_GRPC_CACERT");
-    let ca = ca.or_else(|| invocation.setting("ca-file", "CONSUL_CACERT"));
+    let ca = grpc_ca(invocation).or_else(|| invocation.setting("ca-file", "CONSUL_CACERT"));
     let ca = ca.ok_or_else(|| format!("{address} uses TLS, but no CA is given: set -grpc-ca-file"))?;
     authorities(&ca)?;
     let mut config = json!({"ca_certificate_file": absolute(ca)?.to_string_lossy()});

@@ -35,8 +35,8 @@ pub(super) fn scheme_of(address: &str) -> Result<(Scheme, &str), String> {
     }
 }
 
-/// The address that was given, or else a port that the agent reports.
-pub(super) fn grpc_address(invocation: &mut Invocation<'_>) -> Result<String, CommandError> {
+/// The address that was given, or else the port that the agent prefers. A CA that is meant for gRPC selects the TLS port.
+pub(super) fn grpc_address(invocation: &mut Invocation<'_>, has_grpc_ca: bool) -> Result<String, CommandError> {
     if let Some(address) = invocation.setting("grpc-addr", "CONSUL_GRPC_ADDR") {
         return Ok(address);
     }
@@ -50,8 +50,10 @@ pub(super) fn grpc_address(invocation: &mut Invocation<'_>) -> Result<String, Co
         }
         Err(failure) => return Err(format!("Error looking up xDS port: {failure}").into()),
     };
+
     let port = |name: &str| agent["xDS"]["Ports"][name].as_u64().filter(|port| *port > 0);
     match (port("TLS"), port("Plaintext")) {
+        (_, Some(port)) if agent["xDS"]["Port"] == port && !has_grpc_ca => Ok(format!("localhost:{port}")),
         (Some(port), _) => Ok(format!("https://localhost:{port}")),
         (_, Some(port)) => Ok(format!("localhost:{port}")),
         _ => Err("Error looking up xDS port: agent has grpc disabled; set ports.grpc or ports.grpc_tls".into()),

@@ -371,7 +371,7 @@ static TLS_PROTOCOL: Schema = Schema {
             .about("for RPC: calls use TLS, and need a server with a certificate of a trusted CA"),
         boolean("verify_server_hostname")
             .about("for RPC: a server's certificate must have the name `server.<datacenter>.<domain>`"),
-        boolean("use_auto_cert").about("only in `tls.grpc`: uses the certificate from `auto_encrypt` or `auto_config`"),
+        boolean("use_auto_cert").about("only in `tls.grpc`: proxies prefer the TLS port, with the issued certificate"),
     ],
 };
 

@@ -148,7 +148,7 @@ fn xds_support(ports: crate::GrpcPorts) -> Option<serde_json::Value> {
     let shown = |port: Option<u16>| port.map_or(-1, i32::from);
     Some(serde_json::json!({
         "SupportedProxies": {"envoy": xds::ENVOY_RELEASES.map(|release| release.to_string())},
-        "Port": ports.tls.or(ports.plaintext)?,
+        "Port": ports.preferred()?,
         "Ports": {"Plaintext": shown(ports.plaintext), "TLS": shown(ports.tls)},
     }))
 }

@@ -53,25 +53,34 @@ fn auto_encrypt_gives_a_certificate_for_rpc_and_https_and_renews_it() {
     });
 }
 
-/// Envoy could not reach such an agent otherwise.
 #[test]
-fn the_only_grpc_port_uses_the_issued_certificate_by_default() {
+fn the_grpc_tls_port_has_the_issued_certificate_and_proxies_get_a_port_that_they_can_use() {
     let authority = Authority::new();
-    let (_home, server) =
+    let (server_home, server) =
         agent("s", &["-server", "-bootstrap", "-hcl", ALLOW], &authority.config("server", STRICT), None);
     let config = format!("auto_encrypt {{ tls = true }} retry_join = [{:?}]", pool(&server, false));
+    let root = server_home.write("root.pem", text(&rotate(&server)["RootCert"]));
 
-    let cases = [(None, "", true), (None, "use_auto_cert = false", false), (Some(free_port()), "", false)];
-    for (at, (plain, setting, is_served)) in cases.into_iter().enumerate() {
-        let port = free_port();
+    // Whether `ports.grpc` is on, the setting, and whether a proxy without a CA for gRPC gets the TLS port.
+    let cases = [(false, "", true), (true, "", false), (true, "use_auto_cert = true", true)];
+    for (at, (has_plain, setting, prefers_tls)) in cases.into_iter().enumerate() {
+        let plain = has_plain.then(free_port);
+        let tls = free_port();
         let home = client(&authority, &format!("c{at}"), &config)
             .config(&format!("tls {{ grpc {{ {setting} }} }}"))
             .flag(format!("-server-port={}", rpc_address(&server).port()))
             .flag(format!("-grpc-port={}", plain.map_or(-1, i32::from)))
-            .flag(format!("-grpc-tls-port={port}"));
+            .flag(format!("-grpc-tls-port={tls}"));
+        let client = home.start_alone();
 
-        let announced = get(&home.start_alone(), "/v1/agent/self")["xDS"]["Ports"]["TLS"].clone();
-        assert_eq!(announced == port, is_served, "case {at}: {announced}");
+        assert_eq!(get(&client, "/v1/agent/self")["xDS"]["Ports"]["TLS"], tls, "case {at}");
+        assert!(std::net::TcpStream::connect(("127.0.0.1", tls)).is_ok(), "case {at}");
+
+        let preferred = plain.filter(|_| !prefers_tls).unwrap_or(tls);
+        for (flag, port) in [("-ca-file", preferred), ("-grpc-ca-file", tls)] {
+            let (_, file) = run(&client, "", &["connect", "grpc-bootstrap", &format!("{flag}={}", root.display())]);
+            assert!(file.contains(&format!("\"localhost:{port}\"")), "case {at} with {flag}: {file}");
+        }
     }
 }
 
