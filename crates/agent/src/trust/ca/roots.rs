@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use super::{Latest, Watched, publish};
 use crate::Agent;
 
-/// Keeps retries frequent: a restarted server refuses enrolled agents until it has the roots.
+/// Keeps retries frequent: a new server refuses enrolled agents until it has the roots.
 const BACKOFF: Backoff = Backoff::millis(250, 2000);
 
 impl Agent {

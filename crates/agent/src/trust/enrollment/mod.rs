@@ -6,6 +6,7 @@
 mod client;
 pub mod message;
 mod registrar;
+mod roots;
 
 pub use self::client::{Credential, Enrollment, EnrollmentSettings};
 pub use self::registrar::Registrar;

@@ -14,17 +14,17 @@ use cluster::rpc::{AUTO_CONFIG, AUTO_ENCRYPT};
 use cluster::serve::{Call, Method};
 use cluster::tokens::auth_method::Introductions;
 use cluster::tokens::endpoint::create_agent_token;
-use net::tls::enrolled::{MeshRoots, Part};
+use net::tls::enrolled::Part;
 use net::tls::rpc::Policy;
 use prost::Message as _;
-use server::ReadOptions;
+use server::{ReadOptions, Server};
 use state::Index;
 use state::acl::{NodeIdentity, Token, TokenList};
-use state::ca::{Roots, admit};
+use state::ca::admit;
 
 use super::message::{Config, Grant, Request, Signed, Tokens};
-use crate::trust::ca::current;
-use crate::{Agent, Watched};
+use super::roots::keep_trusted;
+use crate::Agent;
 
 /// Enrolls client agents.
 pub struct Registrar {
@@ -42,8 +42,8 @@ impl Registrar {
     /// Lets enrolled agents in from now on. Returns the methods by which they enroll.
     #[must_use]
     pub fn start(self) -> [Method; 2] {
-        if let Part::Server(trusted) = self.tls.part() {
-            tokio::spawn(keep_trusted(self.agent.watch_roots(), trusted));
+        if let (Part::Server(trusted), Some(server)) = (self.tls.part(), self.agent.cluster().server()) {
+            tokio::spawn(keep_trusted(Server::clone(server), self.agent.watch_roots(), trusted));
         }
         let one = Arc::new(self);
         let other = Arc::clone(&one);
@@ -134,16 +134,6 @@ impl Registrar {
         match tokens.iter().find(|token| is_wanted(token)) {
             Some(token) => Ok(token.secret_id.clone()),
             None => Ok(create_agent_token(cluster.server().ok_or(Error::NoLeader)?, wanted).await?.secret_id),
-        }
-    }
-}
-
-/// Gives the RPC port each new set of roots, until the agent stops.
-async fn keep_trusted(mut roots: Watched<Roots>, trusted: MeshRoots) {
-    roots.mark_changed();
-    while roots.changed().await.is_ok() {
-        if let Some(Err(error)) = current(&mut roots).map(|roots| trusted.set(&roots.trust_bundle())) {
-            tracing::error!(target: "agent.auto_config", %error, "cannot use the CA roots for TLS");
         }
     }
 }

@@ -85,6 +85,37 @@ fn the_grpc_tls_port_has_the_issued_certificate_and_proxies_get_a_port_that_they
 }
 
 #[test]
+fn a_restarted_server_without_a_leader_knows_enrolled_agents_from_its_snapshot() {
+    const SNAPSHOTS: &str = r#"raft_snapshot_threshold = 1  raft_snapshot_interval = "1s""#;
+
+    let authority = Authority::new();
+    let tls = authority.config("server", STRICT);
+    let port = format!("-server-port={}", free_port());
+    let flags = ["-server", "-bootstrap-expect=2", "-hcl", ALLOW, "-hcl", SNAPSHOTS];
+    let (home, first) = agent("s1", &[&flags[..], &[&port]].concat(), &tls, None);
+    let (_other_home, other) = agent("s2", &flags, &tls, Some(&first));
+
+    let config = format!("auto_encrypt {{ tls = true }} retry_join = [{:?}]", pool(&first, false));
+    let client_home = client(&authority, "c", &config).flag(port);
+    let client = client_home.start();
+
+    let raft = |name: &str| text(&get(&first, "/v1/agent/self")["Stats"]["raft"][name]).parse::<u64>().unwrap();
+    let enrolled = raft("last_log_index");
+    wait_until("a snapshot has the roots", || {
+        first.put("/v1/kv/a", &raft("last_log_index").to_string()).status(200);
+        raft("last_snapshot_index") >= enrolled
+    });
+    other.crash();
+    first.crash();
+
+    let _restarted = home.start_alone();
+    wait_until("the server says that it has no leader", || {
+        let answer = client.get("/v1/status/leader").send();
+        answer.code == 200 && answer.json() == ""
+    });
+}
+
+#[test]
 fn a_caller_without_an_agent_certificate_can_only_ask_for_one() {
     let authority = Authority::new();
     let flags = ["-server", "-bootstrap", "-hcl", ALLOW, "-hcl", ACLS];
