@@ -95,7 +95,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Exchange<S> {
     pub(super) async fn head(&mut self) -> Result<Head, Cause> {
         match self.receive().await {
             Ok(0) => return Err(self.send_error.as_ref().map_or(Cause::Closed, error::from_io)),
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Err(Cause::Closed),
             Err(error) => return Err(error::from_io(&error)),
             Ok(_) => {}
         }
@@ -206,15 +205,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Exchange<S> {
     async fn receive(&mut self) -> io::Result<usize> {
         self.received.reserve(self.read_bytes);
         self.read_bytes = READ_BYTES_MAX.min(self.read_bytes * 2);
-        let count = poll_fn(|cx| {
+        let reading = poll_fn(|cx| {
             if let Poll::Ready(sent) = self.poll_send(cx) {
                 // The server may have answered and closed without reading the request.
                 self.send_error = self.send_error.take().or(sent.err());
                 self.unsent = None;
             }
             poll_read_buf(Pin::new(&mut self.stream), cx, &mut self.received)
-        })
-        .await?;
+        });
+
+        let count = match reading.await {
+            // Compat: Go needs no `close_notify`, and many servers send none.
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => 0,
+            read => read?,
+        };
         self.has_ended = count == 0;
         Ok(count)
     }

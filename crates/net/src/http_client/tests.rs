@@ -407,6 +407,23 @@ async fn tls_uses_the_configured_cas_and_errors_match_go() {
     }
 }
 
+/// Python's servers close without a `close_notify`.
+#[tokio::test]
+async fn a_tls_connection_may_end_like_a_plain_one() {
+    for (answer, end) in [
+        ("HTTP/1.0 200 OK\r\n\r\nhi", "|hi"),
+        ("HTTP/1.0 200 OK\r\nContent-Length: 3\r\n\r\nhi", "unexpected EOF"),
+        ("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nhi\r\n", "unexpected EOF"),
+    ] {
+        let (port, pem) = tls_server_with(&["localhost"], false, answer).await;
+        let tls = Settings { ca_pem: Some(pem), ..Settings::default() }.load().unwrap();
+        let request = Request::parse("GET", &format!("https://localhost:{port}/")).unwrap();
+
+        let outcome = outcome(&Client { tls: Some(tls), ..client() }, request).await;
+        assert!(outcome.starts_with("200 OK|") && outcome.ends_with(end), "{answer:?}: {outcome}");
+    }
+}
+
 #[tokio::test]
 async fn https_to_a_plain_server_is_told_apart() {
     let port = server("HTTP/1.1 400 Bad Request\r\n\r\n").await;
