@@ -15,8 +15,11 @@ use tokio::process::Command;
 const BYTES_MAX: u64 = 16 << 20;
 const PROGRAM_WAIT: Duration = Duration::from_secs(60);
 
+/// Reads UTF-8 or UTF-16, without a byte-order mark. Invalid bytes are replaced, since they may be only in a comment.
 pub(crate) async fn read(path: impl AsRef<Path>) -> Result<String, String> {
-    Ok(String::from_utf8_lossy(&read_bytes(path).await?).into_owned())
+    let bytes = read_bytes(path).await?;
+    let text = hcl::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes));
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
 }
 
 #[expect(clippy::disallowed_methods, reason = "runs in a lane")]

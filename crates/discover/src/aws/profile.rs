@@ -80,7 +80,7 @@ impl<'a> Profiles<'a> {
 fn sections(text: &str) -> Vec<(String, Section)> {
     let mut sections: Vec<(String, Section)> = Vec::new();
     let mut is_nested = false;
-    for whole in text.trim_start_matches('\u{feff}').lines() {
+    for whole in text.lines() {
         let line = without_comment(whole).trim();
         if let Some((heading, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             let heading = match heading.trim().split_once([' ', '\t']) {

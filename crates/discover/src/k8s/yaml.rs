@@ -18,7 +18,7 @@ const OLDER_WORDS_FOR_TRUE: [&str; 8] = ["y", "Y", "yes", "Yes", "YES", "on", "O
 
 /// The first document of a file.
 pub(super) fn parse(file: &str) -> Result<Value, String> {
-    let first = yaml_serde::Deserializer::from_str(file.trim_start_matches('\u{feff}')).next();
+    let first = yaml_serde::Deserializer::from_str(file).next();
     match first.map(Node::deserialize).transpose() {
         Ok(None | Some(Node(Value::Null))) => Err("the file is empty".to_owned()),
         Ok(Some(Node(document))) => Ok(document),

@@ -138,3 +138,23 @@ async fn a_broken_kubeconfig_is_refused_without_quoting_it() {
         assert!(error.contains(cause) && !error.contains("secret"), "{error}");
     }
 }
+
+/// PowerShell's `>` writes UTF-16.
+#[tokio::test]
+async fn files_may_have_the_encodings_of_windows() {
+    let api = MockServer::start(Vec::new()).await;
+    let encodings: [fn(&str) -> Vec<u8>; 3] = [
+        |text| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        |text| format!("\u{feff}{text}").into_bytes(),
+        |text| text.chars().map(|letter| letter as u8).collect(),
+    ];
+    let files = [("config", config("server: 'https://a'", "tokenFile: token") + "\n# Köln"), ("token", "t\r\n".into())];
+
+    for encode in encodings {
+        for (name, text) in &files {
+            std::fs::write(api.home.path().join(name), encode(text)).unwrap();
+        }
+        let access = loaded(&api, "kubeconfig={home}/config", &[]).await.unwrap();
+        assert_eq!(access.headers, [("Authorization".to_owned(), "Bearer t".to_owned())]);
+    }
+}

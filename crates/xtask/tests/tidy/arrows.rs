@@ -26,7 +26,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("disk", &["platform", "replica", "state", "wire"]),
     ("net", &["platform", "go", "gossip", "wire"]),
     ("observe", &["platform", "go", "net", "wire"]),
-    ("discover", &["platform", "net", "wire"]),
+    ("discover", &["platform", "hcl", "net", "wire"]),
     ("backup", &["platform", "go", "discover", "net", "replica", "state", "wire"]),
     ("server", &["platform", "go", "acl", "bridge", "disk", "net", "replica", "state", "wire"]),
     (
