@@ -102,7 +102,7 @@ fn a_restarted_server_without_a_leader_knows_enrolled_agents_from_its_snapshot()
     let raft = |name: &str| text(&get(&first, "/v1/agent/self")["Stats"]["raft"][name]).parse::<u64>().unwrap();
     let enrolled = raft("last_log_index");
     wait_until("a snapshot has the roots", || {
-        first.put("/v1/kv/a", &raft("last_log_index").to_string()).status(200);
+        first.put("/v1/kv/a", raft("last_log_index").to_string()).status(200);
         raft("last_snapshot_index") >= enrolled
     });
     other.crash();
