@@ -3,8 +3,9 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use serde_json::json;
+use tokio::process::{Child, Command};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -47,6 +48,8 @@ async fn measure(binary: &Path, agents: usize) -> Result<(Duration, f64)> {
         watchers.push(Watcher::open(deployment.http(agent), MANAGER.to_owned()).await?.follow().await?);
     }
 
+    let _busy_loops = keep_cores_busy()?;
+
     // These set up the watches.
     let mut admin = deployment.admin().await?;
     let mut waiting = follow(watchers).await;
@@ -70,6 +73,16 @@ async fn measure(binary: &Path, agents: usize) -> Result<(Duration, f64)> {
     let bytes = deployment.client_received_bytes()? - bytes_before;
     costs.sort();
     Ok((costs[FLAPS / 2], bytes / FLAPS as f64))
+}
+
+/// Waking a sleeping core costs CPU time. Consul's agents keep the cores awake during a flap, so a rest would otherwise
+/// cost its servers more than the flap. The loops run only while nothing else does, and for 15 minutes of CPU time at most.
+fn keep_cores_busy() -> Result<Vec<Child>> {
+    let mut busy_loop = Command::new("chrt");
+    busy_loop.args(["--idle", "0", "sh", "-c", "ulimit -t 900; while :; do :; done"]).kill_on_drop(true);
+
+    let cores = std::thread::available_parallelism()?.get();
+    (0..cores).map(|_| busy_loop.spawn().context("cannot run chrt")).collect()
 }
 
 fn statuses() -> impl Iterator<Item = &'static str> {
