@@ -62,7 +62,12 @@ fn the_grpc_tls_port_has_the_issued_certificate_and_proxies_get_a_port_that_they
     let root = server_home.write("root.pem", text(&rotate(&server)["RootCert"]));
 
     // Whether `ports.grpc` is on, the setting, and whether a proxy without a CA for gRPC gets the TLS port.
-    let cases = [(false, "", true), (true, "", false), (true, "use_auto_cert = true", true)];
+    let cases = [
+        (false, "", true),
+        (false, "use_auto_cert = false", true),
+        (true, "", false),
+        (true, "use_auto_cert = true", true),
+    ];
     for (at, (has_plain, setting, prefers_tls)) in cases.into_iter().enumerate() {
         let plain = has_plain.then(free_port);
         let tls = free_port();
