@@ -6,7 +6,7 @@ use std::time::Duration;
 use acl::{AllowAll, Authorizer, Secret};
 use futures_util::future::BoxFuture;
 use server::ReadMode;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::handle::Caller;
 use super::index::LeaderIndex;
@@ -22,6 +22,18 @@ impl LocalServer {
         let index = route.run(&LeaderIndex { require_consistent: mode == ReadMode::Consistent }, &anonymous).await?;
         let applied = timeout(route.hold(), self.await_state(|| self.state().applied() >= index));
         applied.await.map_err(|_| state::Error::failed("this server has not caught up with the leader").into())
+    }
+
+    /// Waits until this server has applied every write that was acknowledged before `since`. Callers share one call.
+    pub(crate) async fn catch_up_since(&self, since: Instant) -> Result<(), Error> {
+        let mut caught_up_to = self.parts.caught_up_to.lock().await;
+
+        if *caught_up_to <= Some(since) {
+            let asked_at = Instant::now();
+            self.catch_up_with_leader(ReadMode::Default).await?;
+            *caught_up_to = Some(asked_at);
+        }
+        Ok(())
     }
 
     /// Like [`LocalServer::resolve_recent`]. A server that is still copying the leader's data waits longer.

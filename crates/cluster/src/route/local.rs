@@ -48,6 +48,8 @@ pub(super) struct Parts {
     _probers: [AbortOnDropHandle<Infallible>; 2],
     /// The last result of [`LocalServer::is_cut_off_leader`]'s probes. The lock is held while they run.
     pub reached_majority: tokio::sync::Mutex<Option<(Instant, bool)>>,
+    /// When the last successful [`LocalServer::catch_up_since`] asked the leader. The lock is held while one runs.
+    pub caught_up_to: tokio::sync::Mutex<Option<Instant>>,
     pub own_writes: Arc<Writes>,
     fence: parking_lot::Mutex<Fence>,
     /// The calls of other agents that they could not repeat. It is closed when the server stops.
@@ -89,6 +91,7 @@ impl LocalServer {
             _probers: [probe(&peers, Some(server.config().address.clone())), probe(&relay.consul, None)],
             peers,
             reached_majority: tokio::sync::Mutex::default(),
+            caught_up_to: tokio::sync::Mutex::default(),
             own_writes: Arc::default(),
             fence: parking_lot::Mutex::default(),
             writes: TaskTracker::new(),

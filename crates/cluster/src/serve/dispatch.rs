@@ -3,6 +3,7 @@
 //! Not here: what each method does (`state_methods.rs`, and the agent's own), and the route.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use futures_util::future::BoxFuture;
 use net::gateways::Gateways;
 use net::grpc::{self, KeepAlive, Port};
 use net::rpc::{BoxedStream, Handler};
+use server::ReadMode;
 use state::Query as _;
 use state::federation_state::FederationStateGet;
 use tokio::time::Instant;
@@ -18,13 +20,15 @@ use wire::msgpack;
 use wire::rpc::{Empty, Fault};
 
 use super::audit::{audit_call, audits_calls};
+use super::follower_watch;
 use super::method::{Call, Methods};
+use super::serve_query::in_turns;
 use crate::route::call::{Attempt, Request};
 use crate::rpc::audit::call::status;
 use crate::rpc::config_entries::{fields_of, unwrapped, with_fields};
 use crate::rpc::envelope::{Options, Origin};
 use crate::rpc::receipt::Identity;
-use crate::rpc::{Fields, Remote, UNKNOWN_METHOD, decode_call, unreadable};
+use crate::rpc::{Fields, Remote, UNKNOWN_METHOD, decode_call, reuse, unreadable};
 use crate::{Arguments, Error, Features};
 
 /// How long the next server may work on a forwarded call, beyond its wait for a leader and for changes.
@@ -95,7 +99,25 @@ impl Dispatcher {
             Some(_) => without_foreign_source(args, &options, route.datacenter()),
             None => args,
         };
-        let (blocks, began, mut is_first) = (options.read_options().blocks(), Instant::now(), true);
+        let blocks = options.read_options().blocks();
+        let began = Instant::now();
+        let call = |may, options| Call {
+            features: Arc::clone(&self.features),
+            datacenter: Arc::clone(&route.client.datacenter),
+            method: spec.name,
+            args: args.clone(),
+            peer,
+            may,
+            options,
+        };
+
+        let is_watch = name == reuse::SPEC.name && !blocks.is_zero() && options.mode() == ReadMode::Default;
+        let may_wait_here = is_watch && route.answering_server().is_some_and(|server| !server.is_leader());
+        if may_wait_here && let Some(body) = answer_at_follower(call(Arc::clone(&may), options.clone())).await {
+            return Ok(body);
+        }
+
+        let mut is_first = !may_wait_here;
         let attempt = |attempt| {
             // A repeated query blocks only for the rest of its wait.
             let is_repeated = !std::mem::take(&mut is_first) && !blocks.is_zero();
@@ -104,16 +126,8 @@ impl Dispatcher {
             match (attempt, &method) {
                 (Attempt::Here(..), Err(error)) => Box::pin(std::future::ready(Err(error.clone()))) as BoxFuture<'_, _>,
                 (Attempt::Here(_, may), Ok(method)) => {
-                    let options = Options { max_query_time: rest.unwrap_or(options.max_query_time), ..options.clone() };
-                    method.answer(Call {
-                        features: Arc::clone(&self.features),
-                        datacenter: Arc::clone(&route.client.datacenter),
-                        method: spec.name,
-                        args: args.clone(),
-                        peer,
-                        may,
-                        options,
-                    })
+                    let max_query_time = rest.unwrap_or(options.max_query_time);
+                    method.answer(call(may, Options { max_query_time, ..options.clone() }))
                 }
                 (Attempt::There(remote), _) => {
                     let args = self.forwarded_args(&args, &options, &remote, rest);
@@ -168,6 +182,11 @@ impl Dispatcher {
             decode_call(args, |args| with_fields(args, fields))
         }
     }
+}
+
+/// Boxed, so that other parked queries do not keep room for it.
+fn answer_at_follower(call: Call) -> BoxFuture<'static, Option<Vec<u8>>> {
+    Box::pin(async move { msgpack::to_vec(&in_turns(pin!(follower_watch::answer(&call))).await?).ok() })
 }
 
 /// Drops the source of a query from another datacenter. That caller is equally far from all local nodes, even one with

@@ -7,6 +7,7 @@ pub mod checkup;
 mod dispatch;
 mod enrollment;
 pub(crate) mod features;
+mod follower_watch;
 mod grpc;
 pub(crate) mod handle;
 mod leading;

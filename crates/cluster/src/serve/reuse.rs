@@ -35,21 +35,24 @@ const BASES_MAX: usize = 16;
 const SMALL_PATCH_BYTES_MAX: usize = 6 << 10;
 
 pub(crate) async fn answer(call: Call) -> Result<Reply, Error> {
-    let (request, options): (Request, _) = (call.read()?, call.options.read_options());
+    run_reads(&call, &call.read()?, &call.options.read_options()).await
+}
+
+pub(super) async fn run_reads(call: &Call, request: &Request, options: &ReadOptions) -> Result<Reply, Error> {
     let blocks = !options.min_index.is_zero();
     let reads_max = if blocks { 1 } else { READS_MAX };
     if request.reads.len() > reads_max {
         return Err(Error::Other(format!("this call may have at most {reads_max} reads")));
     }
-    let mut batch = Batch { call: &call, request: &request, reply: Reply::default(), work_bytes: 0, last_token: None };
+    let mut batch = Batch { call, request, reply: Reply::default(), work_bytes: 0, last_token: None };
     for read in &request.reads {
         let work_before = batch.work_bytes;
         let result = if let Some(known) = read.follows.as_ref().filter(|_| blocks) {
-            in_turns(Box::pin(batch.follow(read, known, &options)).as_mut()).await
+            in_turns(Box::pin(batch.follow(read, known, options)).as_mut()).await
         } else if let Some(cached) = read.cached.as_ref().filter(|_| blocks && call.server().acls_enabled()) {
-            in_turns(Box::pin(batch.refresh(read, cached, &options)).as_mut()).await
+            in_turns(Box::pin(batch.refresh(read, cached, options)).as_mut()).await
         } else {
-            let running = pin!(batch.run(read, &options));
+            let running = pin!(batch.run(read, options));
             if blocks { in_turns(running).await } else { running.await }
         };
         batch.reply.results.push(match result {

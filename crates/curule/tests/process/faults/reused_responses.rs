@@ -1,14 +1,18 @@
 //! A client agent reuses responses, and a busy one calls the leader directly. Applications must not notice either.
 
+use std::time::Duration;
+
 use conformance::{Agent, Answer, Value, json};
 use nix::sys::signal::Signal;
 
 use crate::clusters::cluster_acl::{ACL, ROOT, token};
 use crate::clusters::datacenters::server;
-use crate::fixture::{Fixture, client, leading};
-use crate::harness::{SeededRng, wait_until};
+use crate::faults::servers_away::freeze;
+use crate::fixture::{Fixture, Member, client, leading};
+use crate::harness::{Process, SeededRng, wait_until};
 
 const TOKEN: &str = "X-Consul-Token";
+const VIEW_BYTES: &str = r#"consul_curule_memory_bytes{part="large_responses"}"#;
 const ALL: &str =
     r#"key_prefix "" { policy = "read" } node_prefix "" { policy = "read" } service_prefix "" { policy = "read" }"#;
 /// Each takes something away from `ALL`.
@@ -233,8 +237,94 @@ fn a_busy_client_calls_the_leader_directly_and_leaves_it_when_it_freezes() {
     }
 }
 
+/// Transfers the leadership until the client agent uses a follower, and returns that one.
+fn follower_of<'a>(client: &Agent, servers: &'a [Member]) -> &'a Process {
+    let calls = || Vec::from_iter(servers.iter().map(|(_, server)| counter(server, "consul_rpc_request")));
+    let mut used = 0;
+
+    wait_until("the client agent uses a follower", || {
+        let before = calls();
+        (0..50).for_each(|_| drop(client.get("/v1/kv/none?stale").send()));
+        let after = calls();
+        used = (0..servers.len()).find(|&at| after[at] - before[at] >= 50.0).unwrap_or(used);
+
+        let uses_leader = used == leading(servers);
+        if uses_leader {
+            servers[used].1.post("/v1/operator/raft/transfer-leader", "").send();
+        }
+        !uses_leader && after[used] - before[used] >= 50.0
+    });
+    &servers[used].1
+}
+
+#[test]
+fn a_follower_answers_the_watchers_of_a_large_service_and_misses_no_write() {
+    let blind = r#"gossip_lan { probe_interval = "1h" } telemetry { prometheus_retention_time = "1h", disable_hostname = true }"#;
+    let servers = Fixture::servers(3).config(blind).start_for_faults();
+    let (_home, client) = &client("c1", blind, &servers);
+    let register = |server: &Agent, id: usize| {
+        let service = json!({"ID": format!("s{id}"), "Service": "web"});
+        let body = json!({"Node": "n", "Address": "127.0.0.9", "Service": service});
+        wait_until("the instance is registered", || server.put_json("/v1/catalog/register", &body).send().code == 200);
+    };
+    let index = |server: &Agent| server.get("/v1/health/service/web?consistent").status(200).index();
+    let watch = |index: u64| client.get(format!("/v1/health/service/web?index={index}")).status(200);
+    let instances = |answer: Answer| answer.json().as_array().map_or(0, Vec::len);
+
+    (0..80).for_each(|id| register(&servers[0].1, id));
+    let follower = follower_of(client, &servers);
+    let leader = &servers[leading(&servers)].1;
+    let other = servers.iter().map(|(_, server)| server).find(|it| ![leader.http, follower.http].contains(&it.http));
+
+    // A follower that is behind the watcher would forward its query.
+    let index_at_both = || {
+        let known = index(leader);
+        follower.get(format!("/v1/health/service/web?stale&index={}", known - 1)).status(200);
+        known
+    };
+
+    let known = index_at_both();
+    let answer = std::thread::scope(|scope| {
+        let watcher = scope.spawn(|| watch(known));
+        register(leader, 80);
+        watcher.join().unwrap()
+    });
+    assert_eq!((answer.header("X-Consul-Lastcontact"), answer.header("X-Consul-Knownleader")), ("0", "true"));
+    assert_eq!(instances(answer), 81);
+    wait_until("the follower has a view", || metric(follower, VIEW_BYTES) > Some(0.0));
+
+    // The follower thaws far behind. Its first change of the service is not the newest one.
+    for id in [81, 83, 85] {
+        let known = index_at_both();
+        freeze(follower);
+        register(leader, id);
+        (0..8).for_each(|_| drop(leader.put("/v1/kv/large", vec![id as u8; 400_000]).status(200)));
+        leader.put("/v1/kv/large", "").status(200);
+        register(leader, id + 1);
+
+        std::thread::scope(|scope| {
+            let watcher = scope.spawn(|| watch(known));
+            std::thread::sleep(Duration::from_millis(100));
+            follower.signal(Signal::SIGCONT);
+            assert_eq!(instances(watcher.join().unwrap()), id + 2);
+        });
+    }
+
+    // The watcher also gets a change of the next leader.
+    let known = index_at_both();
+    std::thread::scope(|scope| {
+        let watcher = scope.spawn(|| watch(known));
+        freeze(leader);
+        register(other.unwrap(), 87);
+        assert_eq!(instances(watcher.join().unwrap()), 88);
+    });
+}
+
 fn counter(agent: &Agent, name: &str) -> f64 {
+    metric(agent, name).expect("the metric is declared")
+}
+
+fn metric(agent: &Agent, name: &str) -> Option<f64> {
     let metrics = agent.get("/v1/agent/metrics?format=prometheus").status(200).text();
-    let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok());
-    value.expect("the metric is declared")
+    metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
 }
