@@ -18,6 +18,8 @@ pub mod rules;
 pub mod secret;
 mod unresolved;
 
+use std::sync::Arc;
+
 pub use discovery::DiscoveryRules;
 pub use fingerprint::Fingerprint;
 pub use grants::{Because, DefaultPolicy, Explanation, Grants, Named, TokenAuthorizer, prefixes};
@@ -59,6 +61,11 @@ pub trait Authorizer: Send + Sync {
     /// A hash of the rules for reading keys, nodes and services. Unlike `number`, it is the same on every server.
     fn read_fingerprint(&self) -> Fingerprint {
         Fingerprint::EMPTY
+    }
+
+    /// The compiled rules, if it has any. Tokens with the same policies share them.
+    fn compiled_rules(&self) -> Option<&Arc<Grants>> {
+        None
     }
 
     /// The token's secret, sent along with requests to other servers and used to look the token up again later. `None`

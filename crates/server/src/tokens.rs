@@ -7,12 +7,11 @@
 
 mod table;
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use acl::{AllowAll, Authorizer, DefaultPolicy, Secret, TokenAuthorizer};
+use acl::{AllowAll, Authorizer, DefaultPolicy, Grants, Secret, TokenAuthorizer};
 use arc_swap::ArcSwapOption;
 use parking_lot::RwLock;
 use state::acl::{AclVersion, Basis, last_changed, resolve};
@@ -45,7 +44,9 @@ pub(crate) struct Tokens {
     /// This agent's recovery token. It is not stored in the state, so it works even if all other tokens are lost.
     recovery: ArcSwapOption<TokenAuthorizer>,
     /// Tokens that are not in the state and were resolved by another datacenter.
-    told: RwLock<HashMap<Box<str>, Told>>,
+    told: RwLock<TokenTable<Told>>,
+    /// Stands for the rules of a token that has none.
+    no_rules: Arc<Grants>,
 }
 
 /// A token that another datacenter has resolved.
@@ -106,12 +107,14 @@ impl Tokens {
                 by_secret: TokenTable::new(CACHED_TOKENS_MAX),
             }),
             recovery: ArcSwapOption::empty(),
-            told: RwLock::default(),
+            told: RwLock::new(TokenTable::new(CACHED_TOKENS_MAX)),
+            no_rules: Arc::new(Grants::compile(&[], DefaultPolicy::Deny)),
         }
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.kept.read().by_secret.bytes()
+        let local = self.kept.read().by_secret.bytes();
+        local + self.told.read().bytes()
     }
 
     /// Stores a token resolved by another datacenter; `None` means that it is unknown there.
@@ -119,15 +122,14 @@ impl Tokens {
         let mut told = self.told.write();
         match resolved {
             Some(RemoteToken { may, expires }) => {
-                if told.len() >= CACHED_TOKENS_MAX {
-                    told.clear();
-                }
                 let same =
-                    told.get(token.expose()).filter(|told| told.may.read_fingerprint() == may.read_fingerprint());
+                    told.peek(token.expose()).filter(|told| told.may.read_fingerprint() == may.read_fingerprint());
                 let since = same.map_or(applied, |told| told.since);
-                told.insert(token.expose().into(), Told { may, expires, since });
+
+                let rules = Arc::clone(may.compiled_rules().unwrap_or(&self.no_rules));
+                told.put(token.expose(), &rules, Told { may, expires, since });
             }
-            None => drop(told.remove(token.expose())),
+            None => told.remove(token.expose()),
         }
     }
 
@@ -185,7 +187,7 @@ impl Tokens {
         TOKENS.misses.increment(1);
         let told = || {
             let told = self.told.read();
-            let told = told.get(secret).filter(|told| told.expires.is_none_or(|end| wall_clock() < end))?;
+            let told = told.peek(secret).filter(|told| told.expires.is_none_or(|end| wall_clock() < end))?;
             Some(Resolved { may: Arc::clone(&told.may), ends: told.expires, basis: Arc::default() })
         };
         let mut seen = ReadSet::default();
@@ -257,7 +259,7 @@ impl Server {
         if !self.acls_enabled() {
             return Index(0);
         }
-        let told = || self.shared.tokens.told.read().get(secret).map(|told| told.since);
+        let told = || self.shared.tokens.told.read().peek(secret).map(|told| told.since);
         last_changed(&self.shared.state.load(), secret).or_else(told).unwrap_or_default()
     }
 
@@ -268,7 +270,7 @@ impl Server {
 
     /// Drops all tokens that another datacenter has resolved.
     pub fn forget_remote_tokens(&self) {
-        self.shared.tokens.told.write().clear();
+        *self.shared.tokens.told.write() = TokenTable::new(CACHED_TOKENS_MAX);
     }
 
     /// Sets this agent's recovery token, replacing any previous one.
@@ -290,13 +292,13 @@ impl Server {
 mod tests {
     use std::sync::Arc;
 
-    use acl::{DefaultPolicy, Grants, Named, Need, Resource, Rules, Secret, TokenAuthorizer};
+    use acl::{AllowAll, DefaultPolicy, Grants, Named, Need, Resource, Rules, Secret, TokenAuthorizer};
     use serde_json::json;
     use state::acl::{AclCommand, Token, TokenBatchDelete, TokenBatchSet};
     use state::{Command, Index, ReadSet, State};
     use wire::time::GoTime;
 
-    use super::Tokens;
+    use super::{CACHED_TOKENS_MAX, RemoteToken, Tokens};
     use crate::Error;
 
     fn management(secret: &str, ends: Option<GoTime>) -> Command {
@@ -363,6 +365,29 @@ mod tests {
         assert!(tokens.authorizer(&State::default(), "s").is_err_and(|error| is_unknown(&error)));
         tokens.recovery.store(None);
         assert!(tokens.authorizer(&State::default(), "r").is_err_and(|error| is_unknown(&error)));
+    }
+
+    #[test]
+    fn a_full_table_of_remote_tokens_drops_only_the_oldest() {
+        let tokens = Tokens::new("dc1", Some(DefaultPolicy::Deny));
+        for number in 0..=CACHED_TOKENS_MAX {
+            let token = RemoteToken { may: Arc::new(AllowAll), expires: None };
+            tokens.told(&Secret::new(number.to_string()), Some(token), Index(1));
+        }
+
+        let is_known = |secret| tokens.authorizer(&State::default(), secret).is_ok();
+        assert_eq!(["0", "1"].map(is_known), [false, true]);
+    }
+
+    #[test]
+    fn the_rules_of_remote_tokens_count_as_memory() {
+        let rules = Rules::parse(&format!("key \"{}\" {{ policy = \"read\" }}", "x".repeat(100_000))).unwrap();
+        let grants = Grants::compile(&[Named { name: "large".into(), rules: Arc::new(rules) }], DefaultPolicy::Deny);
+        let may = Arc::new(TokenAuthorizer::new(Secret::new("s"), None, Arc::new(grants)));
+
+        let tokens = Tokens::new("dc1", Some(DefaultPolicy::Deny));
+        tokens.told(&Secret::new("s"), Some(RemoteToken { may, expires: None }), Index(1));
+        assert!(tokens.bytes() > 100_000);
     }
 
     #[test]

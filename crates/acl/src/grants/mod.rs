@@ -541,6 +541,10 @@ impl Authorizer for TokenAuthorizer {
         self.grants.read_fingerprint
     }
 
+    fn compiled_rules(&self) -> Option<&Arc<Grants>> {
+        Some(&self.grants)
+    }
+
     fn number(&self) -> Option<u64> {
         self.number
     }

@@ -79,6 +79,10 @@ impl<T> TokenTable<T> {
         }
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.tokens.is_empty()
+    }
+
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.grants_bytes + self.tokens.len() * TOKEN_BYTES
