@@ -33,6 +33,8 @@ pub(super) struct Exchange<S> {
     /// What is left of the request. `None` when it has been sent, or cannot be.
     unsent: Option<Chain<Bytes, Bytes>>,
     send_error: Option<io::Error>,
+    /// TLS reports a bad record before the data of earlier ones. So this error waits until that data has been read.
+    record_error: Option<io::Error>,
     received: BytesMut,
     read_bytes: usize,
     /// A read has found the end of the stream.
@@ -84,6 +86,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Exchange<S> {
             method,
             unsent: Some(unsent),
             send_error: None,
+            record_error: None,
             received: BytesMut::new(),
             read_bytes: READ_BYTES_MIN,
             has_ended: false,
@@ -211,7 +214,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Exchange<S> {
                 self.send_error = self.send_error.take().or(sent.err());
                 self.unsent = None;
             }
-            poll_read_buf(Pin::new(&mut self.stream), cx, &mut self.received)
+            self.poll_read(cx)
         });
 
         let count = match reading.await {
@@ -221,6 +224,21 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Exchange<S> {
         };
         self.has_ended = count == 0;
         Ok(count)
+    }
+
+    fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        let mut read = || poll_read_buf(Pin::new(&mut self.stream), cx, &mut self.received);
+        let error = match self.record_error.take() {
+            Some(error) => error,
+            None => match read() {
+                Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::InvalidData => error,
+                other => return other,
+            },
+        };
+
+        let Poll::Ready(Ok(count @ 1..)) = read() else { return Poll::Ready(Err(error)) };
+        self.record_error = Some(error);
+        Poll::Ready(Ok(count))
     }
 
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

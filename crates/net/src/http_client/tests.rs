@@ -349,7 +349,11 @@ async fn tls_server_with(names: &[&str], is_authority: bool, answer: &'static st
                 };
                 let mut read = vec![0; 4096];
                 let _ = stream.read(&mut read).await;
-                let _ = stream.write_all(answer.as_bytes()).await;
+
+                // What follows a NUL is sent without TLS.
+                let (encrypted, plain) = answer.split_once('\0').unwrap_or((answer, ""));
+                let _ = stream.write_all(encrypted.as_bytes()).await;
+                let _ = stream.get_mut().0.write_all(plain.as_bytes()).await;
             });
         }
     });
@@ -421,6 +425,22 @@ async fn a_tls_connection_may_end_like_a_plain_one() {
 
         let outcome = outcome(&Client { tls: Some(tls), ..client() }, request).await;
         assert!(outcome.starts_with("200 OK|") && outcome.ends_with(end), "{answer:?}: {outcome}");
+    }
+}
+
+#[tokio::test]
+async fn plain_bytes_after_tls_records_fail_only_an_incomplete_response() {
+    for (answer, is_complete) in [
+        ("HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nhi\0plain text", true),
+        ("HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nhi\0plain text", false),
+        ("HTTP/1.0 200 OK\r\n\r\nhi\0plain text", false),
+    ] {
+        let (port, pem) = tls_server_with(&["localhost"], false, answer).await;
+        let tls = Settings { ca_pem: Some(pem), ..Settings::default() }.load().unwrap();
+        let request = Request::parse("GET", &format!("https://localhost:{port}/")).unwrap();
+
+        let outcome = outcome(&Client { tls: Some(tls), ..client() }, request).await;
+        assert!(outcome.starts_with("200 OK|") && outcome.ends_with("|hi") == is_complete, "{answer:?}: {outcome}");
     }
 }
 
