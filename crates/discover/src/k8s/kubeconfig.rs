@@ -7,7 +7,7 @@ use net::tls::{PemIdentity, Settings};
 use serde_json::Value;
 
 use super::user;
-use super::yaml::{self, content, is_true, items, text};
+use super::yaml::{self, content, items, text};
 use crate::arguments::Arguments;
 use crate::local;
 use crate::request::ProviderClient;
@@ -84,7 +84,7 @@ async fn load(path: &Path) -> Result<(Context, Access), String> {
         ca_pem: content(cluster, "certificate-authority", directory).await?,
         identity_pem: identity.map(|(certificate, key)| PemIdentity { certificate, key }),
         server_name: text(&cluster["tls-server-name"]).map(str::to_owned),
-        skip_verify: is_true(&cluster["insecure-skip-tls-verify"]),
+        skip_verify: cluster["insecure-skip-tls-verify"] == true,
         ..Settings::default()
     };
     let server = match text(&cluster["server"]).ok_or("the cluster has no server")? {

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use tokio::process::Command;
 
 use super::kubeconfig::{Access, Context};
-use super::yaml::{is_true, items, text};
+use super::yaml::{items, text};
 use crate::local;
 use crate::request::{decode, encoded};
 
@@ -61,7 +61,7 @@ async fn authorization(Context { user, directory, .. }: &Context) -> Result<Opti
 async fn run_plugin(program: &str, context: &Context, access: &mut Access) -> Result<(), String> {
     let exec = &context.user["exec"];
     let mut spec = json!({"interactive": false});
-    if is_true(&exec["provideClusterInfo"]) {
+    if exec["provideClusterInfo"] == true {
         spec["cluster"] = cluster_for_plugin(&context.cluster, access);
     }
     let request = json!({"apiVersion": text(&exec["apiVersion"]), "kind": "ExecCredential", "spec": spec});

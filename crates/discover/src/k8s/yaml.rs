@@ -6,22 +6,24 @@ use std::fmt;
 use std::path::Path;
 
 use serde::de::{
-    Deserialize, Deserializer, EnumAccess, Error, IgnoredAny, MapAccess, SeqAccess, VariantAccess, Visitor,
+    DeserializeSeed, Deserializer, EnumAccess, Error, IgnoredAny, MapAccess, SeqAccess, VariantAccess, Visitor,
 };
 use serde_json::{Map, Value};
 
 use crate::local;
 
 const MERGE_KEY: &str = "<<";
-/// YAML 1.2 and the library read these as text.
+/// The keys whose values are booleans.
+const FLAGS: [&str; 2] = ["insecure-skip-tls-verify", "provideClusterInfo"];
+/// YAML 1.2 and the library read these as text, even without quotes.
 const OLDER_WORDS_FOR_TRUE: [&str; 8] = ["y", "Y", "yes", "Yes", "YES", "on", "On", "ON"];
 
 /// The first document of a file.
 pub(super) fn parse(file: &str) -> Result<Value, String> {
     let first = yaml_serde::Deserializer::from_str(file).next();
-    match first.map(Node::deserialize).transpose() {
-        Ok(None | Some(Node(Value::Null))) => Err("the file is empty".to_owned()),
-        Ok(Some(Node(document))) => Ok(document),
+    match first.map(|document| AsJson { file, is_flag: false }.deserialize(document)).transpose() {
+        Ok(None | Some(Value::Null)) => Err("the file is empty".to_owned()),
+        Ok(Some(document)) => Ok(document),
         Err(error) => Err(match error.location() {
             Some(place) => format!("invalid YAML in line {}", place.line()),
             None => "invalid YAML: an alias is repeated too often".to_owned(),
@@ -32,10 +34,6 @@ pub(super) fn parse(file: &str) -> Result<Value, String> {
 /// A string, unless it is missing or empty.
 pub(super) fn text(value: &Value) -> Option<&str> {
     value.as_str().filter(|text| !text.is_empty())
-}
-
-pub(super) fn is_true(value: &Value) -> bool {
-    *value == true || value.as_str().is_some_and(|word| OLDER_WORDS_FOR_TRUE.contains(&word))
 }
 
 pub(super) fn items(list: &Value) -> impl Iterator<Item = &Value> {
@@ -53,18 +51,22 @@ pub(super) async fn content(section: &Value, key: &str, directory: &Path) -> Res
     Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
 }
 
-/// A value whose merge keys are resolved. The library's own value refuses repeated keys.
-struct Node(Value);
+/// Reads a value of `file`, and resolves its merge keys. The library's own value refuses repeated keys.
+#[derive(Clone, Copy)]
+struct AsJson<'a> {
+    file: &'a str,
+    is_flag: bool,
+}
 
-impl<'de> Deserialize<'de> for Node {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(AsJson).map(Node)
+impl<'de> DeserializeSeed<'de> for AsJson<'de> {
+    type Value = Value;
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
+        deserializer.deserialize_any(self)
     }
 }
 
-struct AsJson;
-
-impl<'de> Visitor<'de> for AsJson {
+impl<'de> Visitor<'de> for AsJson<'de> {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -107,15 +109,22 @@ impl<'de> Visitor<'de> for AsJson {
         Ok(value.into())
     }
 
+    /// The library lends text that is in the file without escapes. Only the file shows whether it has quotes.
+    fn visit_borrowed_str<E>(self, value: &'de str) -> Result<Value, E> {
+        let is_plain = || self.file.substr_range(value).is_some_and(|at| !self.file[..at.start].ends_with(['\'', '"']));
+        let is_true = self.is_flag && OLDER_WORDS_FOR_TRUE.contains(&value) && is_plain();
+        Ok(if is_true { true.into() } else { value.into() })
+    }
+
     /// A value with a tag, such as `!secret`. The tag is ignored.
     fn visit_enum<A: EnumAccess<'de>>(self, tagged: A) -> Result<Value, A::Error> {
         let (IgnoredAny, value) = tagged.variant()?;
-        value.newtype_variant().map(|Node(value)| value)
+        value.newtype_variant_seed(self)
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Value, A::Error> {
         let mut list = Vec::new();
-        while let Some(Node(element)) = elements.next_element()? {
+        while let Some(element) = elements.next_element_seed(self)? {
             list.push(element);
         }
         Ok(list.into())
@@ -124,7 +133,10 @@ impl<'de> Visitor<'de> for AsJson {
     /// Compat: the last of several values for a key counts, also if it comes from a merge.
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
         let mut map = Map::new();
-        while let Some((Node(key), Node(value))) = entries.next_entry()? {
+        while let Some(key) = entries.next_key_seed(self)? {
+            let is_flag = key.as_str().is_some_and(|key| FLAGS.contains(&key));
+            let value = entries.next_value_seed(AsJson { is_flag, ..self })?;
+
             match key {
                 Value::String(key) if key == MERGE_KEY => merge(&mut map, value)?,
                 Value::String(key) => drop(map.insert(key, value)),

@@ -116,7 +116,9 @@ async fn a_kubeconfig_is_read_as_leniently_as_in_go() {
 #[tokio::test]
 async fn a_kubeconfig_has_the_booleans_of_yaml_1_1() {
     let api = MockServer::start(Vec::new()).await;
-    for (word, is_on) in [("yes", true), ("On", true), ("TRUE", true), ("no", false), ("'true'", false)] {
+    let texts = ["no", "'true'", "'yes'", "\"on\"", "\"\\x79es\""].map(|word| (word, false));
+
+    for (word, is_on) in ["yes", "On", "TRUE"].map(|word| (word, true)).into_iter().chain(texts) {
         api.write(".kube/config", &config(&format!("server: 'https://a', insecure-skip-tls-verify: {word}"), ""));
         assert_eq!(loaded(&api, "", &[]).await.unwrap().tls.skip_verify, is_on, "{word}");
     }
