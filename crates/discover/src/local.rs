@@ -23,7 +23,7 @@ pub(crate) async fn read(path: impl AsRef<Path>) -> Result<String, String> {
 }
 
 #[expect(clippy::disallowed_methods, reason = "runs in a lane")]
-pub(crate) async fn read_bytes(path: impl AsRef<Path>) -> Result<Vec<u8>, String> {
+async fn read_bytes(path: impl AsRef<Path>) -> Result<Vec<u8>, String> {
     let path = path.as_ref().to_owned();
     let read = move || {
         let mut bytes = Vec::new();

@@ -175,8 +175,8 @@ impl Chain<'_> {
             format!(".aws/sso/cache/{}.json", hex::encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, cache_key.as_bytes())));
         let caller = &self.profiles.caller;
         let answer = async {
-            let cached = local::read_bytes(caller.in_home(&file).ok_or("HOME is not set")?).await?;
-            let token = access_token(&file, &cached)?;
+            let cached = local::read(caller.in_home(&file).ok_or("HOME is not set")?).await?;
+            let token = access_token(&file, cached.as_bytes())?;
             caller.json::<Value>(&url, &[("x-amz-sso_bearer_token", &token)]).await
         };
         let answer = answer.await.map_err(|error| format!("{error}; run `aws sso login`"))?;

@@ -58,13 +58,13 @@ struct Source {
 pub(super) async fn account(given: &str, caller: &ProviderClient<'_>) -> Result<Option<Account>, String> {
     let given = Some(given.to_owned()).filter(|file| !file.is_empty());
     let named = given.or_else(|| caller.variable("GOOGLE_APPLICATION_CREDENTIALS")).map(PathBuf::from);
-    let bytes = match (&named, caller.in_home(GCLOUD_FILE)) {
-        (Some(file), _) => Some(local::read_bytes(file).await?),
-        (None, Some(file)) => local::read_bytes(file).await.ok(),
+    let text = match (&named, caller.in_home(GCLOUD_FILE)) {
+        (Some(file), _) => Some(local::read(file).await?),
+        (None, Some(file)) => local::read(file).await.ok(),
         (None, None) => None,
     };
     let name = named.unwrap_or_else(|| GCLOUD_FILE.into());
-    bytes.map(|bytes| decode(&name.display().to_string(), &bytes)).transpose()
+    text.map(|text| decode(&name.display().to_string(), text.as_bytes())).transpose()
 }
 
 impl Account {

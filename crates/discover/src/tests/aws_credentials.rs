@@ -34,7 +34,9 @@ async fn aws(token_status: u16) -> MockServer {
     .await;
     api.write("token", "a.token\n");
     // The SHA-1 of "corp".
-    api.write(".aws/sso/cache/ee0bfd2552fbd840c02cc48b6e823320543c450f.json", r#"{"accessToken": "of-sso"}"#);
+    let sso_cache = ".aws/sso/cache/ee0bfd2552fbd840c02cc48b6e823320543c450f.json";
+    api.write(sso_cache, r#"{"accessToken": "of-sso"}"#);
+    api.convert_to_utf16(sso_cache);
     api
 }
 

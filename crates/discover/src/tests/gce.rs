@@ -93,6 +93,16 @@ async fn files_and_projects_are_tried_in_the_order_of_go() {
 }
 
 #[tokio::test]
+async fn a_file_may_be_in_utf16() {
+    for (name, arguments) in [(GCLOUD, ""), ("named", "credentials_file={home}/named")] {
+        let api = google(200).await;
+        api.write(name, &user("authorized_user").to_string());
+        api.convert_to_utf16(name);
+        assert_eq!(used(&api, arguments, &[]).await, "of-instance user");
+    }
+}
+
+#[tokio::test]
 async fn an_account_may_be_external_or_impersonated() {
     let external =
         |source: Value| json!({"type": "external_account", "token_url": "http://{here}/", "credential_source": source});

@@ -101,6 +101,13 @@ impl MockServer {
         std::fs::write(&path, self.filled(text)).unwrap();
     }
 
+    /// Saves a file again, as PowerShell's `>` would.
+    fn convert_to_utf16(&self, name: &str) {
+        let path = self.home.path().join(name);
+        let text = format!("\u{feff}{}", std::fs::read_to_string(&path).unwrap());
+        std::fs::write(path, Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes))).unwrap();
+    }
+
     fn filled(&self, text: &str) -> String {
         text.replace("{here}", &self.address).replace("{home}", self.home.path().to_str().unwrap())
     }
