@@ -1,7 +1,9 @@
 //! `auto_encrypt` and `auto_config`, on servers that require certificates.
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpStream};
 use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+use std::sync::Arc;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use conformance::{Agent, Value, free_port, json};
@@ -10,6 +12,8 @@ use net::tls::enrolled::{IssuedIdentity, Part};
 use net::tls::rpc::{Outgoing, Settings};
 use nix::sys::signal::Signal;
 use rcgen::{KeyPair, SigningKey as _};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
 
 use super::requests::csr;
 use super::{ACLS, ROOT, TOKEN, WEB, configure, get, key, rotate, text, trusts};
@@ -44,13 +48,28 @@ fn auto_encrypt_gives_a_certificate_for_rpc_and_https_and_renews_it() {
     let grpc = free_port();
     let home = home.config("tls { grpc { use_auto_cert = true } }").flag(format!("-grpc-tls-port={grpc}"));
     let client = home.start_alone();
-    assert!(std::net::TcpStream::connect(("127.0.0.1", grpc)).is_ok());
+    assert!(TcpStream::connect(("127.0.0.1", grpc)).is_ok());
     get(&client, "/v1/catalog/nodes");
     let root = home.write("root.pem", text(&rotate(&server)["RootCert"]));
     let flags = [format!("-http-addr=https://localhost:{https}"), format!("-ca-file={}", root.display())];
     wait_until("HTTPS has a certificate of the new root", || {
         run(&client, "", &["catalog", "nodes", &flags[0], &flags[1]]).0 == 0
     });
+}
+
+/// Verifies the certificate of a TLS port on `localhost`.
+fn handshake(port: u16, root: &Path) -> Result<(), String> {
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(root).unwrap()).unwrap();
+
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let config = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
+    let config = config.with_root_certificates(roots).with_no_client_auth();
+    let mut tls = rustls::ClientConnection::new(config.into(), "localhost".try_into().unwrap()).unwrap();
+
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).map_err(|error| error.to_string())?;
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+    tls.complete_io(&mut stream).map(drop).map_err(|error| error.to_string())
 }
 
 #[test]
@@ -79,7 +98,7 @@ fn the_grpc_tls_port_has_the_issued_certificate_and_proxies_get_a_port_that_they
         let client = home.start_alone();
 
         assert_eq!(get(&client, "/v1/agent/self")["xDS"]["Ports"]["TLS"], tls, "case {at}");
-        assert!(std::net::TcpStream::connect(("127.0.0.1", tls)).is_ok(), "case {at}");
+        assert_eq!(handshake(tls, &root), Ok(()), "case {at}");
 
         let preferred = plain.filter(|_| !prefers_tls).unwrap_or(tls);
         for (flag, port) in [("-ca-file", preferred), ("-grpc-ca-file", tls)] {
