@@ -58,18 +58,19 @@ fn auto_encrypt_gives_a_certificate_for_rpc_and_https_and_renews_it() {
 }
 
 /// Verifies the certificate of a TLS port on `localhost`.
-fn handshake(port: u16, root: &Path) -> Result<(), String> {
+fn handshake(port: u16, root: &Path) -> Result<(), Box<dyn std::error::Error>> {
     let mut roots = rustls::RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_file(root).unwrap()).unwrap();
+    roots.add(CertificateDer::from_pem_file(root)?)?;
 
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let config = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
+    let config = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     let config = config.with_root_certificates(roots).with_no_client_auth();
-    let mut tls = rustls::ClientConnection::new(config.into(), "localhost".try_into().unwrap()).unwrap();
+    let mut tls = rustls::ClientConnection::new(config.into(), "localhost".try_into()?)?;
 
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).map_err(|error| error.to_string())?;
-    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
-    tls.complete_io(&mut stream).map(drop).map_err(|error| error.to_string())
+    let mut stream = TcpStream::connect(("127.0.0.1", port))?;
+    stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
+    tls.complete_io(&mut stream)?;
+    Ok(())
 }
 
 #[test]
@@ -98,7 +99,7 @@ fn the_grpc_tls_port_has_the_issued_certificate_and_proxies_get_a_port_that_they
         let client = home.start_alone();
 
         assert_eq!(get(&client, "/v1/agent/self")["xDS"]["Ports"]["TLS"], tls, "case {at}");
-        assert_eq!(handshake(tls, &root), Ok(()), "case {at}");
+        assert_eq!(handshake(tls, &root).map_err(|error| error.to_string()), Ok(()), "case {at}");
 
         let preferred = plain.filter(|_| !prefers_tls).unwrap_or(tls);
         for (flag, port) in [("-ca-file", preferred), ("-grpc-ca-file", tls)] {
