@@ -3,6 +3,7 @@
 //! Not here: the route to it (`call.rs`). These functions execute a request that has arrived.
 
 use std::convert::Infallible;
+use std::future::ready;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -231,7 +232,7 @@ impl LocalServer {
         self.read_shared(query, options, may, None).map_ok(|result| result.uncached().of::<Q>())
     }
 
-    /// See [`Server::read_shared`].
+    /// See [`Server::read_shared`]. If only the primary datacenter has the token, a query that has waited looks it up again.
     pub(crate) fn read_shared<'a>(
         &'a self,
         query: &'a dyn AnyRpcQuery,
@@ -240,7 +241,34 @@ impl LocalServer {
         key: Option<&'a str>,
     ) -> impl Future<Output = Result<CacheableResult, Error>> + Send + use<'a> {
         let timer = self.time_call(Some(query.spec()), Some(options));
-        self.parts.server.read_shared(query, options, may, key).map(|result| Ok(result.inspect(|_| timer.succeeded())?))
+        let is_remote = |token| !options.blocks().is_zero() && self.is_remote_token(token);
+        let remote = may.secret().is_some_and(is_remote).then(|| Arc::clone(may));
+
+        self.parts.server.read_shared(query, options, may, key).then(move |result| {
+            match (result.inspect(|_| timer.succeeded()), remote) {
+                (Ok(result), Some(may)) => self.reauthorize(result, query, options, may, key).boxed().left_future(),
+                (result, _) => ready(result.map_err(Error::from)).right_future(),
+            }
+        })
+    }
+
+    /// Keeps a result if its token still has the rules of `earlier`. Otherwise it runs the query again.
+    async fn reauthorize(
+        &self,
+        result: CacheableResult,
+        query: &dyn AnyRpcQuery,
+        options: &ReadOptions,
+        earlier: Arc<dyn Authorizer>,
+        key: Option<&str>,
+    ) -> Result<CacheableResult, Error> {
+        let Some(token) = earlier.secret() else { return Ok(result) };
+        let may = self.resolve(token).await?;
+
+        let rules = |may: &dyn Authorizer| may.compiled_rules().map(|rules| rules.digest());
+        if rules(&*may).is_some() && rules(&*may) == rules(&*earlier) {
+            return Ok(result);
+        }
+        Ok(self.parts.server.read_shared(query, &options.at_once(), &may, key).await?)
     }
 
     /// Runs an endpoint, or forwards it to the primary datacenter if that owns the affected data.

@@ -1,5 +1,7 @@
 //! ACL replication from the primary datacenter to secondaries.
 
+use std::time::Duration;
+
 use conformance::{Agent, Value, json};
 
 use crate::clusters::datacenters::{federate, server};
@@ -119,6 +121,45 @@ fn tokens_that_are_not_copied_are_looked_up() {
     // Cached tokens keep working (`extend-cache`); others are denied.
     assert_eq!(put(&second, secret, "/v1/kv/app/x", &json!(1)).0, 200);
     assert_eq!(put(&second, "11111111-2222-3333-4444-555555555555", "/v1/kv/app/x", &json!(1)).0, 403);
+}
+
+#[test]
+fn a_blocking_query_looks_its_token_up_again_before_it_answers() {
+    let (_home1, first) = independent("dc1", "a1");
+    let (_home2, second) = follower("dc2", "b1", "");
+    federate(&second, &first);
+
+    let [kept, deleted, narrowed] = ["kept", "deleted", "narrowed"].map(|name| {
+        let (_, policy) = put(&first, ROOT, "/v1/acl/policy", &policy(name));
+        let (_, token) = put(&first, ROOT, "/v1/acl/token", &token(name, false));
+        (format!("/v1/kv/{name}/x"), token, policy)
+    });
+    let field = |value: &Value, name: &str| value[name].as_str().expect("it has one").to_owned();
+    let get = |path: &str, token: &Value| second.get(path).header("X-Consul-Token", &field(token, "SecretID")).send();
+
+    let answers = std::thread::scope(|scope| {
+        let watchers = [&kept, &deleted, &narrowed].map(|(path, token, _)| {
+            wait_until("the key is written", || put(&second, ROOT, path, &json!(1)).0 == 200);
+            let blocking = format!("{path}?raw&index={}", get(path, token).index());
+            scope.spawn(move || get(&blocking, token))
+        });
+
+        let path = format!("/v1/acl/token/{}", field(&deleted.1, "AccessorID"));
+        first.delete(path).header("X-Consul-Token", ROOT).status(200);
+        let path = format!("/v1/acl/policy/{}", field(&narrowed.2, "ID"));
+        assert_eq!(put(&first, ROOT, &path, &json!({"Name": "narrowed"})).0, 200);
+
+        // `token_ttl` passes, and no other request uses these tokens.
+        std::thread::sleep(Duration::from_millis(1500));
+        for (path, ..) in [&kept, &deleted, &narrowed] {
+            assert_eq!(put(&second, ROOT, path, &json!(2)).0, 200);
+        }
+        watchers.map(|watcher| watcher.join().expect("it was answered"))
+    });
+
+    assert_eq!(answers.each_ref().map(|answer| answer.code), [200, 403, 403]);
+    assert_eq!(answers[0].text(), "2");
+    assert_eq!(get(&deleted.0, &deleted.1).text(), "ACL not found");
 }
 
 #[test]
