@@ -294,6 +294,11 @@ impl Router {
         }
     }
 
+    /// Whether this is a blocking query at a server that has lost its leader. Only a probe tells whether it should stay there.
+    pub(crate) fn watches_lost_leader(&self, view: View<'_>) -> bool {
+        !self.plan.blocks.is_zero() && matches!(view, View::Server { leader: Leader::Unknown, .. })
+    }
+
     /// How long a healthy server may hold the query, with the jitter that it adds.
     pub(crate) fn longest_block(&self) -> Duration {
         self.plan.blocks.saturating_add(self.plan.blocks / 16)

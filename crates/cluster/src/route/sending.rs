@@ -105,10 +105,10 @@ impl Sending<'_> {
 
         loop {
             let now = servers.now();
-            let is_lost = path.view(|view| router.is_lost(view, address));
+            let is_in_doubt = path.view(|view| router.is_lost(view, address) || router.watches_lost_leader(view));
             let mut look_at = Some(slow_at);
 
-            if is_lost || now >= slow_at || servers.detector().concerns(address, began) {
+            if is_in_doubt || now >= slow_at || servers.detector().concerns(address, began) {
                 let waiting = Waiting {
                     server: address,
                     began,

@@ -53,7 +53,8 @@ impl Waiting {
         if self.sent_bytes.is_some() && !router.plan().has_identity {
             return Verdict::Stay(None);
         }
-        if is_lost && (self.has_fallback || !is_client) {
+        let is_cut_off = router.watches_lost_leader(view) && detector.contact(self.server) == Contact::Unreachable;
+        if is_cut_off || is_lost && (self.has_fallback || !is_client) {
             return Verdict::GiveUp;
         }
 

@@ -31,6 +31,20 @@ fn write(agent: &Agent, key: &str, value: &str) -> bool {
 }
 
 #[test]
+fn a_follower_that_is_cut_off_ends_its_blocking_queries() {
+    in_own_network(|net| {
+        let servers = three_with(net, CONFIG);
+        let all: Vec<&Server> = servers.iter().collect();
+        let follower = all[(leading(&all) + 1) % 3];
+        wait_until("it has a connection to the leader", || write(&follower.process, "a", "v"));
+
+        // That connection would last for 40 s, which is longer than this call waits.
+        follower.node.cut();
+        follower.process.get("/v1/kv/a?index=1000000&wait=1s").expect(500, "No cluster leader");
+    });
+}
+
+#[test]
 fn a_leader_that_is_cut_off_speaks_for_nobody() {
     in_own_network(|net| {
         let servers = three_with(net, CONFIG);
