@@ -18,7 +18,13 @@ const NEW_TOKEN_WAIT: Duration = Duration::from_millis(500);
 impl LocalServer {
     /// Waits until this server has applied every write that was acknowledged before this call.
     pub async fn catch_up_with_leader(&self, mode: ReadMode) -> Result<(), Error> {
-        let (route, anonymous): (_, Arc<dyn Authorizer>) = (self.route_for(Caller::Agent), Arc::new(AllowAll));
+        self.catch_up_for(Caller::Agent, mode).await
+    }
+
+    async fn catch_up_for(&self, caller: Caller, mode: ReadMode) -> Result<(), Error> {
+        let route = self.route_for(caller);
+        let anonymous: Arc<dyn Authorizer> = Arc::new(AllowAll);
+
         let index = route.run(&LeaderIndex { require_consistent: mode == ReadMode::Consistent }, &anonymous).await?;
         let applied = timeout(route.hold(), self.await_state(|| self.state().applied() >= index));
         applied.await.map_err(|_| state::Error::failed("this server has not caught up with the leader").into())
@@ -30,7 +36,7 @@ impl LocalServer {
 
         if *caught_up_to <= Some(since) {
             let asked_at = Instant::now();
-            self.catch_up_with_leader(ReadMode::Default).await?;
+            self.catch_up_for(Caller::Task, ReadMode::Default).await?;
             *caught_up_to = Some(asked_at);
         }
         Ok(())

@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout};
 
 use super::Call;
 use super::audit::audits_calls;
-use super::reuse::run_reads;
+use super::reuse::{Admission, run_reads};
 use super::views::Viewed;
 use crate::rpc::decoder_of_reused;
 use crate::rpc::reuse::{Reply, Request};
@@ -30,7 +30,7 @@ pub(super) async fn answer(call: &Call) -> Option<Reply> {
     await_change(call, &request, &options).await?;
     timeout(CATCH_UP_TIMEOUT, server.catch_up_since(arrived)).await.ok()?.ok()?;
 
-    let reply = run_reads(call, &request, &options.at_once()).await.ok()?;
+    let reply = run_reads(call, &request, &options.at_once(), Admission::Done).await.ok()?;
     let has_responses = reply.results.iter().all(|result| !result.digest.0.is_empty());
     has_responses.then_some(Reply { known_leader: true, last_contact: 0, ..reply })
 }
@@ -52,6 +52,7 @@ async fn await_change(call: &Call, request: &Request, options: &ReadOptions) -> 
     let may = server.authorizer(read.token.expose()).ok()?;
     let query = decoder_of_reused(&read.method)?(&read.args.0).ok()?;
     let viewed = Viewed::of(&*query, server, &*may)?;
+    server.admit(query.spec()).ok()?;
 
     tokio::select! {
         _ = position.wait_for(|view| view.leader.as_ref() != Some(&leader)) => None,

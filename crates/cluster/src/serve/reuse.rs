@@ -34,17 +34,29 @@ const BASES_MAX: usize = 16;
 /// Each watcher's call gets a patch up to this size. An agent fetches a larger one once for all its watchers.
 const SMALL_PATCH_BYTES_MAX: usize = 6 << 10;
 
-pub(crate) async fn answer(call: Call) -> Result<Reply, Error> {
-    run_reads(&call, &call.read()?, &call.options.read_options()).await
+/// Whether the reads of a call have been counted against the rate limit.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Admission {
+    Needed,
+    Done,
 }
 
-pub(super) async fn run_reads(call: &Call, request: &Request, options: &ReadOptions) -> Result<Reply, Error> {
+pub(crate) async fn answer(call: Call) -> Result<Reply, Error> {
+    run_reads(&call, &call.read()?, &call.options.read_options(), Admission::Needed).await
+}
+
+pub(super) async fn run_reads(
+    call: &Call,
+    request: &Request,
+    options: &ReadOptions,
+    admission: Admission,
+) -> Result<Reply, Error> {
     let blocks = !options.min_index.is_zero();
     let reads_max = if blocks { 1 } else { READS_MAX };
     if request.reads.len() > reads_max {
         return Err(Error::Other(format!("this call may have at most {reads_max} reads")));
     }
-    let mut batch = Batch { call, request, reply: Reply::default(), work_bytes: 0, last_token: None };
+    let mut batch = Batch { call, request, admission, reply: Reply::default(), work_bytes: 0, last_token: None };
     for read in &request.reads {
         let work_before = batch.work_bytes;
         let result = if let Some(known) = read.follows.as_ref().filter(|_| blocks) {
@@ -74,6 +86,7 @@ pub(super) async fn run_reads(call: &Call, request: &Request, options: &ReadOpti
 struct Batch<'a> {
     call: &'a Call,
     request: &'a Request,
+    admission: Admission,
     reply: Reply,
     work_bytes: usize,
     /// The token of the last read, which is mostly that of the next one.
@@ -142,7 +155,9 @@ impl<'a> Batch<'a> {
         let Some(query) = query.filter(|query| is_accepted && query.reuse().is_some()) else {
             return Ok(ReadResult::default());
         };
-        server.admit(query.spec())?;
+        if self.admission == Admission::Needed {
+            server.admit(query.spec())?;
+        }
 
         // The token of a followed response is not new: this server has accepted it before.
         let may_lack_token = read.follows.is_none() && !(server.is_leader() && server.has_caught_up());

@@ -259,7 +259,12 @@ fn follower_of<'a>(client: &Agent, servers: &'a [Member]) -> &'a Process {
 
 #[test]
 fn a_follower_answers_the_watchers_of_a_large_service_and_misses_no_write() {
-    let blind = r#"gossip_lan { probe_interval = "1h" } telemetry { prometheus_retention_time = "1h", disable_hostname = true }"#;
+    // After the first read, each one exceeds this limit, and so is counted.
+    let blind = r#"
+        gossip_lan { probe_interval = "1h" }
+        telemetry { prometheus_retention_time = "1h", disable_hostname = true }
+        limits { request_limits { mode = "permissive", read_rate = 0.0001 } }
+    "#;
     let servers = Fixture::servers(3).config(blind).start_for_faults();
     let (_home, client) = &client("c1", blind, &servers);
     let register = |server: &Agent, id: usize| {
@@ -284,13 +289,15 @@ fn a_follower_answers_the_watchers_of_a_large_service_and_misses_no_write() {
     };
 
     let known = index_at_both();
+    let reads_before = limited_reads(follower);
     let answer = std::thread::scope(|scope| {
         let watcher = scope.spawn(|| watch(known));
+        wait_until("the follower has counted the query", || limited_reads(follower) > reads_before);
         register(leader, 80);
         watcher.join().unwrap()
     });
     assert_eq!((answer.header("X-Consul-Lastcontact"), answer.header("X-Consul-Knownleader")), ("0", "true"));
-    assert_eq!(instances(answer), 81);
+    assert_eq!((instances(answer), limited_reads(follower) - reads_before), (81, 1));
     wait_until("the follower has a view", || metric(follower, VIEW_BYTES) > Some(0.0));
 
     // The follower thaws far behind. Its first change of the service is not the newest one.
@@ -318,6 +325,14 @@ fn a_follower_answers_the_watchers_of_a_large_service_and_misses_no_write() {
         register(other.unwrap(), 87);
         assert_eq!(instances(watcher.join().unwrap()), 88);
     });
+}
+
+/// The reads of health, and the calls for the leader's index, that have exceeded the rate limit.
+fn limited_reads(server: &Agent) -> u64 {
+    let metrics = server.get("/v1/agent/metrics?format=prometheus").status(200).text();
+    let exceeded = metrics.lines().filter(|line| line.starts_with("consul_rpc_rate_limit_exceeded"));
+    let reads = exceeded.filter(|line| line.contains("Health.ServiceNodes") || line.contains("Curule.LeaderIndex"));
+    reads.filter_map(|line| line.rsplit_once(' ')?.1.parse::<u64>().ok()).sum()
 }
 
 fn counter(agent: &Agent, name: &str) -> f64 {
