@@ -36,5 +36,8 @@ def settings(client: Any, prefix: str) -> Iterator[dict[str, str]]:
 
 
 if __name__ == "__main__":
+    if len(sys.argv) < 2:
+        sys.exit("usage: live_config.py PREFIX")
+
     for values in settings(agent.client(), sys.argv[1]):
         print(values, flush=True)

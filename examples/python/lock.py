@@ -71,6 +71,9 @@ def keep(client: Any, key: str, session: str, lost: threading.Event) -> None:
 
 
 if __name__ == "__main__":
+    if len(sys.argv) < 2:
+        sys.exit("usage: lock.py KEY")
+
     # Otherwise SIGTERM would end the program without releasing the lock.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
 

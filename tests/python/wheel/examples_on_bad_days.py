@@ -6,6 +6,7 @@ import time
 
 import agent
 import consul
+import live_config
 import lock
 from curule import dev_agent
 from live_config import settings
@@ -42,3 +43,9 @@ def test_a_setting_may_have_any_bytes(curule):
 def test_an_address_needs_no_port(monkeypatch):
     monkeypatch.setenv("CONSUL_HTTP_ADDR", "https://consul.example/")
     assert agent.location() == ("https", "consul.example", 443)
+
+
+def test_an_example_without_its_argument_shows_its_usage():
+    for example in (lock, live_config):
+        ended = subprocess.run([sys.executable, example.__file__], capture_output=True, text=True, timeout=60, check=False)
+        assert ended.returncode == 1 and ended.stderr.startswith("usage: "), ended.stderr
