@@ -29,6 +29,9 @@ pub struct ResponseHeader {
     /// See [`Fault::kind`].
     #[serde(skip_serializing_if = "String::is_empty")]
     pub error_kind: String,
+    /// The server does not close this stream while it is idle. Curule says so in the first response on a stream.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_stream: bool,
     pub seq: u64,
     pub service_method: String,
 }
@@ -138,6 +141,7 @@ mod tests {
         let response = ResponseHeader {
             error: "no".to_owned(),
             error_kind: String::new(),
+            keeps_stream: false,
             seq: 7,
             service_method: "Status.Ping".to_owned(),
         };

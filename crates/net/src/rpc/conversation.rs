@@ -2,7 +2,7 @@
 //!
 //! Invariants: calls are handled one at a time, in order. If the client disconnects, the running call is dropped. If it
 //! stops reading a response, the conversation times out.
-//! Not here: the transport (a dedicated connection or a multiplexed stream).
+//! Not here: opening the transport (a dedicated connection or a multiplexed stream).
 
 use std::io;
 use std::net::SocketAddr;
@@ -46,9 +46,22 @@ enum Broken {
     Answer(io::Error),
 }
 
+/// What carries a conversation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Transport {
+    Connection,
+    /// A stream of a session. Its client learns that it may keep the stream for later calls.
+    Stream,
+}
+
 /// Serves calls until the client closes the stream.
-pub(super) async fn converse<S: AsyncRead + AsyncWrite + Unpin>(stream: &mut S, peer: SocketAddr, common: &Common) {
-    match answer_all(stream, peer, common).await {
+pub(super) async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
+    stream: &mut S,
+    transport: Transport,
+    peer: SocketAddr,
+    common: &Common,
+) {
+    match answer_all(stream, transport, peer, common).await {
         // A disconnect is not an error.
         Ok(()) | Err(Broken::ReceiveError(ReceiveError::Ended | ReceiveError::Io(_))) => {}
         Err(error) => {
@@ -62,11 +75,14 @@ pub(super) async fn converse<S: AsyncRead + AsyncWrite + Unpin>(stream: &mut S, 
 
 async fn answer_all<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
+    transport: Transport,
     peer: SocketAddr,
     common: &Common,
 ) -> Result<(), Broken> {
     let patience = ReadTimeout { grace: common.limits.message_grace, bytes_per_second: common.limits.bytes_per_second };
     let mut inbox = Inbox::new(common.budget.of(peer.ip())).with_header_max(common.limits.header_max);
+    let mut must_tell = transport == Transport::Stream;
+
     loop {
         let next = inbox.next(stream, Some(patience)).await;
         let Message { header, body } = next.map_err(Broken::ReceiveError)?;
@@ -89,7 +105,8 @@ async fn answer_all<S: AsyncRead + AsyncWrite + Unpin>(
             Err(fault) if fault.text.is_empty() => ("rpc: error without a message".to_owned().into(), empty()),
             Err(fault) => (fault, empty()),
         };
-        let header = ResponseHeader { error, error_kind, seq, service_method };
+        let keeps_stream = std::mem::take(&mut must_tell);
+        let header = ResponseHeader { error, error_kind, keeps_stream, seq, service_method };
         send(stream, &header, body, common.limits).await.map_err(Broken::Answer)?;
         metrics::counter!("consul.rpc.request").increment(1);
     }

@@ -12,7 +12,7 @@ use tracing::warn;
 use wire::msgpack;
 use wire::rpc::{RequestHeader, ResponseHeader};
 
-use super::conversation::{Common, converse};
+use super::conversation::{Common, Transport, converse};
 use super::dialer::Dialer;
 use super::inbox::{Budget, Inbox};
 use super::stream::BoxedStream;
@@ -41,7 +41,7 @@ pub(super) async fn serve(stream: BoxedStream, peer: SocketAddr, common: &Common
     // A budget of its own, so that anonymous callers cannot use up that of the agents.
     let common =
         Common { is_enrollment: true, shown, budget: Budget::new(common.limits.buffered_max), ..common.clone() };
-    let _ = timeout(CALL_WAIT, converse(&mut stream, peer, &common)).await;
+    let _ = timeout(CALL_WAIT, converse(&mut stream, Transport::Connection, peer, &common)).await;
 }
 
 /// Makes one call on such a connection.

@@ -10,7 +10,8 @@
 //!
 //! Compat: servers of Consul 2.0.4 and later close a stream that is idle for `rpc_handshake_timeout` (5 s). A call that
 //! crosses that close fails just like one that was executed and lost its answer, so a write could not be repeated safely.
-//! The pool avoids the race instead: it reuses a stream only within [`PoolLimits::stream_reuse`].
+//! The pool avoids the race instead: it reuses a stream only within [`PoolLimits::stream_reuse`], unless the
+//! server has said that it keeps idle streams.
 //!
 //! Not here: choosing a server and retrying.
 
@@ -68,6 +69,8 @@ pub struct PoolLimits {
     pub idle_streams: usize,
     /// A stream is reused only this long after its last call was sent. The server's idle timer starts later than that.
     pub stream_reuse: Duration,
+    /// If the server keeps idle streams, one is reused this long after its last response. A new stream costs three more packets.
+    pub kept_stream_reuse: Duration,
     /// The idle timeout of a session, checked at each `keep_alive` interval.
     pub idle_session: Duration,
     /// As in [`super::Limits`].
@@ -85,6 +88,7 @@ impl Default for PoolLimits {
             sessions_per_address: 64,
             idle_streams: 32,
             stream_reuse: Duration::from_millis(100),
+            kept_stream_reuse: Duration::from_secs(10),
             idle_session: Duration::from_secs(120),
             keep_alive: Duration::from_secs(30),
             keep_alive_timeout: Duration::from_secs(10),
@@ -323,6 +327,13 @@ impl Pool {
         }
     }
 
+    /// For each idle stream to this address, how many calls it has carried.
+    #[cfg(test)]
+    pub(super) fn calls_of_idle_streams(&self, address: SocketAddr) -> Vec<u64> {
+        let known = self.shared.address(address);
+        known.sessions.lock().iter().flat_map(|link| link.state.lock().calls_of_idle_streams()).collect()
+    }
+
     /// Tries twice, since the session may have died while idle. A second failure points to the server.
     #[inline(never)]
     fn send<'a>(
@@ -359,7 +370,7 @@ impl Pool {
             return Err(CallError::Closed { never_sent: true });
         };
         lease.room = Some(room);
-        let conversation = match lease.link.reusable(self.shared.limits.stream_reuse) {
+        let conversation = match lease.link.reusable(&self.shared.limits) {
             Some(conversation) => conversation,
             None => match timeout_at(deadline, lease.link.open()).await.map_err(|_| busy())? {
                 Some(stream) => Conversation::new(stream, self.shared.budget.clone()),

@@ -24,7 +24,7 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 use wire::rpc::Fault;
 
-use super::conversation::{Common, converse};
+use super::conversation::{Common, Transport, converse};
 use super::enrollment::{self, ENROLLMENT};
 use super::first_byte::{FirstByte, TLS};
 use super::inbox::Budget;
@@ -268,7 +268,7 @@ async fn within<F: Future>(limit: Duration, work: F) -> Option<F::Output> {
 
 async fn answer(first: u8, mut stream: BoxedStream, peer: SocketAddr, common: &Common, is_raft: &AtomicBool) {
     match FirstByte::of(first) {
-        Some(FirstByte::Calls) => converse(&mut stream, peer, common).await,
+        Some(FirstByte::Calls) => converse(&mut stream, Transport::Connection, peer, common).await,
         Some(FirstByte::Session) => session::serve(stream, peer, common).await,
         Some(FirstByte::Raft) => {
             metrics::counter!("consul.rpc.raft_handoff").increment(1);

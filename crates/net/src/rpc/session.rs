@@ -18,7 +18,7 @@ use tracing::debug;
 use yamux::{Config, Connection, DEFAULT_CREDIT, Mode};
 
 use super::carrier::Carrier;
-use super::conversation::{Common, converse};
+use super::conversation::{Common, Transport, converse};
 use super::own_wakes::OwnWakes;
 use super::pulse::Pulse;
 use super::stream::{BoxedStream, MuxStream, Watched};
@@ -181,7 +181,7 @@ pub(super) async fn serve(stream: BoxedStream, peer: SocketAddr, common: &Common
                 SessionEvent::Opened(mut stream) => {
                     stream.acknowledge();
                     let common = common.clone();
-                    conversations.spawn(async move { converse(&mut stream, peer, &common).await });
+                    conversations.spawn(async move { converse(&mut stream, Transport::Stream, peer, &common).await });
                 }
                 SessionEvent::Tick | SessionEvent::New(_) => {}
                 SessionEvent::Over(why) => return debug!(%peer, why, "RPC session ended"),

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 use wire::msgpack;
 use wire::rpc::{Fault, RequestHeader, ResponseHeader};
 
-use super::CallError;
+use super::{CallError, PoolLimits};
 use crate::rpc::inbox::{Budget, Inbox, Message};
 use crate::rpc::stream::MuxStream;
 
@@ -18,6 +18,8 @@ pub(super) struct Conversation {
     pub(super) calls: u64,
     /// When the last call was sent.
     pub(super) sent: Instant,
+    /// When the last response came, if the server has said that it keeps idle streams.
+    pub(super) kept_since: Option<Instant>,
     pub(super) at: StreamState,
 }
 
@@ -34,7 +36,22 @@ pub(super) enum StreamState {
 
 impl Conversation {
     pub(super) fn new(stream: MuxStream, budget: Budget) -> Conversation {
-        Conversation { stream, inbox: Inbox::new(budget), calls: 0, sent: Instant::now(), at: StreamState::Idle }
+        Conversation {
+            stream,
+            inbox: Inbox::new(budget),
+            calls: 0,
+            sent: Instant::now(),
+            kept_since: None,
+            at: StreamState::Idle,
+        }
+    }
+
+    /// Whether this idle stream is too old for another call.
+    pub(super) fn is_expired(&self, limits: &PoolLimits) -> bool {
+        match self.kept_since {
+            Some(answered) => answered.elapsed() >= limits.kept_stream_reuse,
+            None => self.sent.elapsed() >= limits.stream_reuse,
+        }
     }
 
     /// Sends a call. The server ignores incomplete calls.
@@ -58,6 +75,7 @@ impl Conversation {
             return Err(BROKEN);
         }
         if header.error.is_empty() {
+            self.kept_since = (header.keeps_stream || self.kept_since.is_some()).then(Instant::now);
             self.at = StreamState::Idle;
             return Ok(Ok(body));
         }

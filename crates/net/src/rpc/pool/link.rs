@@ -33,7 +33,7 @@ pub(super) struct Link {
     wishes: mpsc::Sender<oneshot::Sender<MuxStream>>,
     /// Free call slots.
     pub(super) room: Arc<Semaphore>,
-    /// Notified when a stream becomes idle.
+    /// Notified when a stream becomes idle, or stays idle after a sweep.
     returned: Notify,
     pub(super) pulse: Arc<Pulse>,
     withdrawn: CancellationToken,
@@ -57,6 +57,11 @@ pub(super) struct LinkState {
 }
 
 impl LinkState {
+    #[cfg(test)]
+    pub(super) fn calls_of_idle_streams(&self) -> Vec<u64> {
+        self.idle.iter().map(|idle| idle.calls).collect()
+    }
+
     pub(super) fn has_room(&self, limits: &PoolLimits, write: Option<WriteKind>) -> bool {
         let has_other_kind = write.is_some_and(|kind| self.writes.iter().sum::<usize>() > self.writes[kind as usize]);
         self.alive && self.calls < limits.calls_per_session && !has_other_kind
@@ -120,7 +125,7 @@ impl Link {
         over: CancellationToken,
     ) -> String {
         let mut wish: Option<oneshot::Sender<MuxStream>> = None;
-        let mut sweep = pin!(self.sweep(limits.stream_reuse));
+        let mut sweep = pin!(self.sweep(limits));
         let mut withdrawn = pin!(self.withdrawn.cancelled());
         let failure = loop {
             tokio::select! {
@@ -129,7 +134,7 @@ impl Link {
                     session.close().await;
                     return "shut down".to_owned();
                 }
-                () = &mut sweep => sweep.set(self.sweep(limits.stream_reuse)),
+                () = &mut sweep => sweep.set(self.sweep(limits)),
                 next = wished.recv(), if wish.is_none() => wish = next,
                 happening = session.next(wish.is_some()) => match happening {
                     SessionEvent::New(stream) => {
@@ -155,19 +160,24 @@ impl Link {
     }
 
     /// Waits until a stream has been idle for a while, then closes those that are too old for reuse.
-    async fn sweep(&self, reuse: Duration) {
+    async fn sweep(&self, limits: &PoolLimits) {
         self.returned.notified().await;
         sleep(SWEEP_INTERVAL).await;
-        for mut conversation in self.state.lock().idle.extract_if(.., |idle| idle.sent.elapsed() >= reuse) {
+
+        let mut state = self.state.lock();
+        for mut conversation in state.idle.extract_if(.., |idle| idle.is_expired(limits)) {
             conversation.stream.end();
+        }
+        if !state.idle.is_empty() {
+            self.returned.notify_one();
         }
     }
 
     /// The idle stream that was used last, unless the server might close it before a call arrives.
-    pub(super) fn reusable(&self, reuse: Duration) -> Option<Conversation> {
+    pub(super) fn reusable(&self, limits: &PoolLimits) -> Option<Conversation> {
         let mut state = self.state.lock();
         while let Some(mut conversation) = state.idle.pop() {
-            if conversation.sent.elapsed() < reuse && conversation.stream.is_quiet() {
+            if !conversation.is_expired(limits) && conversation.stream.is_quiet() {
                 return Some(conversation);
             }
             conversation.stream.end();
@@ -234,7 +244,9 @@ impl Drop for Lease {
         state.calls -= 1;
         self.write.into_iter().for_each(|kind| state.writes[kind as usize] -= 1);
         state.used = Instant::now();
-        let Some(Conversation { mut stream, inbox, calls, sent, at }) = self.conversation.take() else { return };
+        let Some(Conversation { mut stream, inbox, calls, sent, kept_since, at }) = self.conversation.take() else {
+            return;
+        };
 
         let is_withdrawn = self.write == Some(WriteKind::Resent)
             && at == StreamState::AwaitingResponse
@@ -246,7 +258,7 @@ impl Drop for Lease {
 
         match at {
             StreamState::Idle if state.alive && state.idle.len() < self.idle_streams && inbox.is_empty() => {
-                state.idle.push(Conversation { stream, inbox, calls, sent, at });
+                state.idle.push(Conversation { stream, inbox, calls, sent, kept_since, at });
                 self.link.returned.notify_one();
             }
             StreamState::Idle | StreamState::Finished => stream.end(),

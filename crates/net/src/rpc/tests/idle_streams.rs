@@ -5,6 +5,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -14,11 +15,11 @@ use wire::msgpack;
 use wire::rpc::{Empty, RequestHeader, ResponseHeader, write_response};
 use yamux::Mode;
 
-use super::{TIMEOUT, body, eventually, pool};
+use super::{Port, TIMEOUT, body, eventually, pool};
 use crate::rpc::inbox::{Budget, Inbox};
 use crate::rpc::session::{Session, SessionEvent};
 use crate::rpc::stream::MuxStream;
-use crate::rpc::{CallError, Pool, PoolLimits};
+use crate::rpc::{CallError, Limits, Pool, PoolLimits};
 
 #[derive(Default)]
 struct StandIn {
@@ -83,4 +84,20 @@ async fn a_call_without_an_answer_is_never_sent_again() {
     assert_eq!(pool.call(address, "KVS.Apply", body("not read"), TIMEOUT).await, unknown);
     assert_eq!(pool.call(address, "Test.LoseAnswer", body("applied"), TIMEOUT).await, unknown);
     assert_eq!(*server.applied.lock(), ["a", "applied"]);
+}
+
+#[tokio::test]
+async fn a_stream_that_the_server_keeps_is_reused_after_a_pause_and_closed_in_the_end() {
+    let port = Port::open(Limits::default()).await;
+    let limits = PoolLimits { stream_reuse: Duration::ZERO, ..PoolLimits::default() };
+    let pool = Pool::new(limits);
+    for value in ["a", "b", "c"] {
+        pool.call(port.address, "Test.Echo", body(value), TIMEOUT).await.unwrap();
+    }
+    assert_eq!(pool.calls_of_idle_streams(port.address), [3]);
+
+    // This outlasts the first sweep.
+    let pool = Pool::new(PoolLimits { kept_stream_reuse: Duration::from_millis(1200), ..limits });
+    pool.call(port.address, "Test.Echo", body("a"), TIMEOUT).await.unwrap();
+    eventually(|| pool.calls_of_idle_streams(port.address).is_empty()).await;
 }
