@@ -47,5 +47,7 @@ def test_an_address_needs_no_port(monkeypatch):
 
 def test_an_example_without_its_argument_shows_its_usage():
     for example in (lock, live_config):
-        ended = subprocess.run([sys.executable, example.__file__], capture_output=True, text=True, timeout=60, check=False)
+        ended = subprocess.run(
+            [sys.executable, example.__file__], capture_output=True, text=True, timeout=60, check=False
+        )
         assert ended.returncode == 1 and ended.stderr.startswith("usage: "), ended.stderr

@@ -109,7 +109,7 @@ with curule.dev_agent('-hcl=watches = [{ type = "nodes", args = ["/bin/sh", "-c"
         path = f"{self.environment['PYTHONPATH']}:{ROOT}/examples/python"
 
         done = self.run_python("-B", "-m", "pytest", tests, PYTHONPATH=path)
-        self.assertIn("3 passed", done.stdout, done.stderr)
+        self.assertIn("4 passed", done.stdout, done.stderr)
 
     def test_the_agent_and_its_files_go_with_its_test_and_with_a_killed_runner(self):
         for end in ("raise KeyError", "os.kill(os.getpid(), 9)"):
