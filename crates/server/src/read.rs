@@ -124,6 +124,14 @@ pub enum CacheableResult {
 }
 
 impl CacheableResult {
+    #[must_use]
+    pub fn index(&self) -> Index {
+        match self {
+            CacheableResult::Kept(encoded) => encoded.index,
+            CacheableResult::Fresh { answer, .. } | CacheableResult::Uncacheable(answer) => answer.meta.index,
+        }
+    }
+
     /// The result of a read that had no cache key.
     #[must_use]
     pub fn uncached(self) -> QueryResult<AnyAnswer> {

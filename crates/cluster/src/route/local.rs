@@ -247,12 +247,13 @@ impl LocalServer {
         self.parts.server.read_shared(query, options, may, key).then(move |result| {
             match (result.inspect(|_| timer.succeeded()), remote) {
                 (Ok(result), Some(may)) => self.reauthorize(result, query, options, may, key).boxed().left_future(),
-                (result, _) => ready(result.map_err(Error::from)).right_future(),
+                (result, _) => ready(result.map_err(|error| self.refusal(error))).right_future(),
             }
         })
     }
 
-    /// Keeps a result if its token still has the rules of `earlier`. Otherwise it runs the query again.
+    /// Keeps a result if the caller has it already, or if its token still has the rules of `earlier`. Otherwise it runs the
+    /// query again.
     async fn reauthorize(
         &self,
         result: CacheableResult,
@@ -261,7 +262,7 @@ impl LocalServer {
         earlier: Arc<dyn Authorizer>,
         key: Option<&str>,
     ) -> Result<CacheableResult, Error> {
-        let Some(token) = earlier.secret() else { return Ok(result) };
+        let Some(token) = earlier.secret().filter(|_| result.index() != options.min_index) else { return Ok(result) };
         let may = self.resolve(token).await?;
 
         let rules = |may: &dyn Authorizer| may.compiled_rules().map(|rules| rules.digest());

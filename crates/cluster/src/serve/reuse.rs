@@ -212,7 +212,7 @@ impl<'a> Batch<'a> {
     ) -> Result<Option<ReadResult>, Error> {
         let Features { server, views, .. } = &*self.call.features;
         let timer = server.time_call(Some(&HealthServiceNodes::SPEC), Some(options));
-        Server::read_shared(server, &query, options, &may, None).await?;
+        Server::read_shared(server, &query, options, &may, None).await.map_err(|error| server.refusal(error))?;
         timer.succeeded();
 
         if !options.min_index.is_zero() {

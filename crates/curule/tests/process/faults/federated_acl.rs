@@ -129,7 +129,7 @@ fn a_blocking_query_looks_its_token_up_again_before_it_answers() {
     let (_home2, second) = follower("dc2", "b1", "");
     federate(&second, &first);
 
-    let [kept, deleted, narrowed] = ["kept", "deleted", "narrowed"].map(|name| {
+    let [kept, deleted, narrowed, refused] = ["kept", "deleted", "narrowed", "refused"].map(|name| {
         let (_, policy) = put(&first, ROOT, "/v1/acl/policy", &policy(name));
         let (_, token) = put(&first, ROOT, "/v1/acl/token", &token(name, false));
         (format!("/v1/kv/{name}/x"), token, policy)
@@ -138,28 +138,60 @@ fn a_blocking_query_looks_its_token_up_again_before_it_answers() {
     let get = |path: &str, token: &Value| second.get(path).header("X-Consul-Token", &field(token, "SecretID")).send();
 
     let answers = std::thread::scope(|scope| {
-        let watchers = [&kept, &deleted, &narrowed].map(|(path, token, _)| {
+        let watchers = [&kept, &deleted, &narrowed, &refused].map(|(path, token, _)| {
             wait_until("the key is written", || put(&second, ROOT, path, &json!(1)).0 == 200);
             let blocking = format!("{path}?raw&index={}", get(path, token).index());
             scope.spawn(move || get(&blocking, token))
         });
 
-        let path = format!("/v1/acl/token/{}", field(&deleted.1, "AccessorID"));
-        first.delete(path).header("X-Consul-Token", ROOT).status(200);
+        for (_, token, _) in [&deleted, &refused] {
+            let path = format!("/v1/acl/token/{}", field(token, "AccessorID"));
+            first.delete(path).header("X-Consul-Token", ROOT).status(200);
+        }
         let path = format!("/v1/acl/policy/{}", field(&narrowed.2, "ID"));
         assert_eq!(put(&first, ROOT, &path, &json!({"Name": "narrowed"})).0, 200);
 
-        // `token_ttl` passes, and no other request uses these tokens.
+        // `token_ttl` passes, and only one of these tokens is used by another request.
         std::thread::sleep(Duration::from_millis(1500));
-        for (path, ..) in [&kept, &deleted, &narrowed] {
+        assert_eq!(get(&refused.0, &refused.1).text(), "ACL not found");
+        for (path, ..) in [&kept, &deleted, &narrowed, &refused] {
             assert_eq!(put(&second, ROOT, path, &json!(2)).0, 200);
         }
         watchers.map(|watcher| watcher.join().expect("it was answered"))
     });
 
-    assert_eq!(answers.each_ref().map(|answer| answer.code), [200, 403, 403]);
-    assert_eq!(answers[0].text(), "2");
-    assert_eq!(get(&deleted.0, &deleted.1).text(), "ACL not found");
+    assert_eq!(answers.each_ref().map(|answer| answer.code), [200, 403, 403, 403]);
+    assert_eq!([0, 1, 3].map(|at| answers[at].text()), ["2", "ACL not found", "ACL not found"]);
+}
+
+/// With the same index, a watcher would take less data for the truth, and miss its return.
+#[test]
+fn a_blocking_query_that_times_out_keeps_its_data_while_the_primary_is_down() {
+    let (_home1, first) = independent("dc1", "a1");
+    let (_home2, second) = follower("dc2", "b1", r#"down_policy = "deny""#);
+    federate(&second, &first);
+    wait_until("the key is written", || put(&second, ROOT, "/v1/kv/a", &json!(1)).0 == 200);
+
+    let get = |path: &str| second.get(path).header("X-Consul-Token", ROOT).send();
+    let index = get("/v1/kv/a").index();
+    let parked = || {
+        let metrics = second.get("/v1/agent/metrics").header("X-Consul-Token", RECOVERY).json();
+        let gauges = metrics["Gauges"].as_array().into_iter().flatten();
+        let mut blocking =
+            gauges.filter(|it| it["Name"].as_str().is_some_and(|name| name.ends_with("queries_blocking")));
+        blocking.next().and_then(|gauge| gauge["Value"].as_f64())
+    };
+
+    let parked_before = parked();
+    std::thread::scope(|scope| {
+        let watcher = scope.spawn(|| get(&format!("/v1/kv/a?raw&index={index}&wait=4s")));
+        wait_until("the query waits", || parked() > parked_before);
+        first.crash();
+
+        let answer = watcher.join().expect("it was answered");
+        assert_eq!((answer.code, answer.index(), answer.text().as_str()), (200, index, "1"));
+    });
+    assert_eq!(get("/v1/kv/a").code, 403);
 }
 
 #[test]
