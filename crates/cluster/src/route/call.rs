@@ -198,7 +198,10 @@ impl Route {
             };
             match result {
                 Ok(answer) => return Ok(answer),
-                Err(error) => router.failed(target, error, began.elapsed()),
+                Err(error) => {
+                    let error = if self.is_client_at_home() { error.within_datacenter() } else { error };
+                    router.failed(target, error, began.elapsed());
+                }
             }
         }
     }

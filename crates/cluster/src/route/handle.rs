@@ -47,6 +47,8 @@ pub(crate) enum Role {
     Client {
         servers: Servers,
         listener: Option<Listener>,
+        /// The agent's own datacenter.
+        home: Arc<str>,
     },
     /// This agent is a server, and requests are for another datacenter.
     OtherDatacenter(LocalServer),
@@ -84,7 +86,7 @@ impl LocalServer {
 impl Route {
     /// The route of a client agent.
     pub(crate) fn remote(client: RpcClient, servers: Servers, listener: Option<Listener>) -> Self {
-        let role = Role::Client { servers, listener };
+        let role = Role::Client { servers, listener, home: Arc::clone(&client.datacenter) };
         Route {
             client,
             role,
@@ -110,7 +112,9 @@ impl Route {
         }
         let role = match &self.role {
             // Servers forward requests for other datacenters.
-            Role::Client { servers, .. } => Role::Client { servers: servers.clone(), listener: None },
+            Role::Client { servers, home, .. } => {
+                Role::Client { servers: servers.clone(), listener: None, home: Arc::clone(home) }
+            }
             Role::OtherDatacenter(server) if server.config().datacenter == datacenter => Role::Server(server.clone()),
             Role::Server(server) | Role::OtherDatacenter(server) => Role::OtherDatacenter(server.clone()),
         };
@@ -147,6 +151,11 @@ impl Route {
     #[must_use]
     pub fn datacenter(&self) -> &str {
         &self.client.datacenter
+    }
+
+    /// Whether this is a client agent's route for its own datacenter.
+    pub(super) fn is_client_at_home(&self) -> bool {
+        matches!(&self.role, Role::Client { home, .. } if *home == self.client.datacenter)
     }
 
     /// `rpc_hold_timeout`.

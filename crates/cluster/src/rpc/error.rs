@@ -153,6 +153,8 @@ const BY_END: [(&str, Kind); 6] = [
 
 /// What a forwarding server says if it got no response.
 const NO_RESPONSE: [&str; 3] = ["EOF", "i/o deadline reached", ABANDONED];
+/// How a follower of Consul begins its error if it cannot call its leader.
+const NOT_FORWARDED: [&str; 2] = ["rpc error getting client: ", "Raft leader not found in server lookup mapping"];
 const ABANDONED: &str = "the server has stopped responding or is no longer the leader";
 
 impl Error {
@@ -171,6 +173,14 @@ impl Error {
             Some((_, kind)) => kind(text.to_owned()),
             None if is_denial(text) => DENIED(text.to_owned()),
             None => Error::Other(text.to_owned()),
+        }
+    }
+
+    /// For a call within one datacenter. If a follower could not forward it, a read may succeed after the election.
+    pub(crate) fn within_datacenter(self) -> Error {
+        match self {
+            Error::Other(text) if NOT_FORWARDED.iter().any(|start| text.starts_with(start)) => Error::Interrupted(text),
+            other => other,
         }
     }
 

@@ -1,6 +1,6 @@
 //! A server and a client agent.
 
-use conformance::json;
+use conformance::{Value, json};
 use nix::sys::signal::Signal;
 
 use super::Program::{self, Consul1_7, Consul1_16, Curule};
@@ -24,6 +24,29 @@ fn servers_of_1_7() {
 #[test]
 fn clients_of_1_7() {
     check(Curule, Consul1_7);
+}
+
+/// Until the election, Consul's followers fail each call that they would forward.
+#[test]
+fn a_watcher_outlasts_the_death_of_consuls_leader() {
+    let authority = Authority::new();
+    let eager = json!({"autopilot": {"server_stabilization_time": "1ms"}});
+    let Some(leader) = Node::start(Consul1_7, &authority, "dc1-server", &eager) else { return };
+    let joining = |name| json!({"node_name": name, "bootstrap": false, "retry_join": [leader.lan]});
+    let followers = ["s2", "s3"].map(|name| Node::start(Consul1_7, &authority, "dc1-server", &joining(name)).unwrap());
+    let client = Node::start(Curule, &authority, "dc1-client", &joining("c1")).expect("it is built");
+
+    let all_vote = |servers: &Vec<Value>| servers.iter().filter(|server| server["Voter"] == true).count() == 3;
+    leader.wait_for("/v1/operator/raft/configuration", |raft| raft["Servers"].as_array().is_some_and(all_vote));
+    client.write("PUT /v1/kv/a", json!(1));
+    let index = client.agent.get("/v1/kv/a").status(200).index();
+
+    leader.agent.signal(Signal::SIGKILL);
+    std::thread::scope(|scope| {
+        let watcher = scope.spawn(|| client.agent.get(format!("/v1/kv/a?raw&index={index}")).expect(200, "2"));
+        wait_until("there is a new leader", || followers[0].send(ROOT, "PUT /v1/kv/a", &json!(2)).code == 200);
+        watcher.join().expect("it has the change");
+    });
 }
 
 /// Consul would apply the result after the thaw, also on top of a newer one.
