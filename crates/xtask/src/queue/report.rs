@@ -10,6 +10,8 @@ use crate::step::clock;
 use crate::tally::Tally;
 
 const SLOWEST_SHOWN: usize = 10;
+/// The summary repeats this much of each failure, because the start of a long log may be cut off.
+const ERROR_LINES_SHOWN: usize = 40;
 
 pub(super) struct Outcome {
     pub name: String,
@@ -28,7 +30,8 @@ impl fmt::Display for Outcome {
 pub(crate) struct Report {
     started: Instant,
     times: Vec<(Duration, String)>,
-    failed: Vec<String>,
+    /// The name and the error of each step that has failed.
+    failed: Vec<(String, String)>,
     tally: Tally,
     /// A longer run says so, but passes.
     pub budget: Option<Duration>,
@@ -59,11 +62,13 @@ impl Report {
 
     /// Prints the summary. Its last line has the counts.
     pub(crate) fn conclude(mut self) -> Result<()> {
+        print!("{}", self.failures());
         self.tally.report_slowest();
         println!("\n{}", self.times_after(self.started.elapsed()).join("\n"));
         self.tally.report();
 
-        ensure!(self.failed.is_empty(), "these steps have failed: {}", self.failed.join("; "));
+        let failed = Vec::from_iter(self.failed.iter().map(|(name, _)| name.as_str()));
+        ensure!(failed.is_empty(), "these steps have failed: {}", failed.join("; "));
         ensure!(self.allows_skips || !self.tally.has_skips(), "this command must skip no test");
         Ok(())
     }
@@ -73,11 +78,21 @@ impl Report {
     }
 
     pub(super) fn add(&mut self, Outcome { name, took, tally, error }: Outcome) {
-        if error.is_some() {
-            self.failed.push(name.clone());
+        if let Some(error) = error {
+            self.failed.push((name.clone(), format!("{error:#}")));
         }
         self.times.push((took, name));
         self.tally.add(tally);
+    }
+
+    /// The last lines of each failed step's error.
+    pub(super) fn failures(&self) -> String {
+        let ending = |(name, error): &(String, String)| {
+            let lines = Vec::from_iter(error.lines());
+            let last = &lines[lines.len().saturating_sub(ERROR_LINES_SHOWN)..];
+            format!("\n{name} has failed with:\n{}\n", last.join("\n"))
+        };
+        self.failed.iter().map(ending).collect()
     }
 
     pub(super) fn times_after(&mut self, elapsed: Duration) -> Vec<String> {

@@ -52,6 +52,14 @@ fn every_job_runs_and_failures_are_named() {
 }
 
 #[test]
+fn the_summary_repeats_the_end_of_each_failure() {
+    let lines = |first| Vec::from_iter((first..100).map(|line: u8| line.to_string())).join("\n");
+    let report = report_of(vec![Job::new("good", |_| Ok(())), Job::new("bad", move |_| Err(anyhow!(lines(0))))]);
+
+    assert_eq!(report.failures(), format!("\nbad has failed with:\n{}\n", lines(60)));
+}
+
+#[test]
 fn a_skip_fails_only_if_skips_are_forbidden() {
     for allows_skips in [true, false] {
         let job = Job::tests("a", Command::new("false")).needing::<()>(&Err(anyhow!("no program")));
