@@ -171,6 +171,11 @@ impl Reading<'_> {
         index.max(Index(1)) > self.options.min_index
             || matches!(self.reason, WakeReason::Replaced | WakeReason::TimeIsUp)
     }
+
+    /// Whether the wait has ended without a change to the query's data or to its token's records.
+    fn is_unchanged(&self) -> bool {
+        self.parked.as_ref().is_some_and(|parked| !parked.signal().is_touched())
+    }
 }
 
 impl Server {
@@ -255,10 +260,14 @@ impl Server {
         found.ok().filter(|_| self.holds_lease()).and_then(render).inspect(|_| meter.queries.increment(1))
     }
 
-    /// The token's permissions may have changed while the query was waiting.
+    /// The token may have changed or expired while the query was waiting. An unchanged result keeps its permissions:
+    /// `acl.down_policy` must not give the caller other data under the same index.
     fn refresh_permissions(&self, reading: &mut Reading<'_>) -> Result<(), Error> {
-        if let Some(secret) = reading.may.secret() {
-            reading.may = self.authorizer(secret.expose())?;
+        let Some(secret) = reading.may.secret() else { return Ok(()) };
+        let current = self.authorizer(secret.expose())?;
+
+        if !reading.is_unchanged() {
+            reading.may = current;
         }
         Ok(())
     }
@@ -305,7 +314,7 @@ impl Server {
         if let Some(parked) = reading.parked.take_if(|_| self.answers().is_suspended()) {
             return Ok(ControlFlow::Continue(parked));
         }
-        let is_unchanged = reading.parked.as_ref().is_some_and(|parked| !parked.signal().is_touched());
+        let is_unchanged = reading.is_unchanged();
         let captured = reading.query.own_token(&state);
         let captured =
             captured.map(|token| self.shared.tokens.watched(&state, token.expose(), &mut seen)).transpose()?;

@@ -14,7 +14,7 @@ use futures_util::{FutureExt as _, TryFutureExt as _};
 use server::{CacheableResult, QueryResult, ReadOptions, Registration, Server, Side};
 use state::Topic;
 use state::receipt::{Skip, WriteId};
-use state::{Command, Outcome, ReadSet, State};
+use state::{Command, Index, Outcome, ReadSet, State};
 use tokio::time::Instant;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
@@ -252,8 +252,7 @@ impl LocalServer {
         })
     }
 
-    /// Keeps a result if the caller has it already, or if its token still has the rules of `earlier`. Otherwise it runs the
-    /// query again.
+    /// Keeps a result if its token still has the rules of `earlier`. Otherwise it runs the query again.
     async fn reauthorize(
         &self,
         result: CacheableResult,
@@ -262,14 +261,27 @@ impl LocalServer {
         earlier: Arc<dyn Authorizer>,
         key: Option<&str>,
     ) -> Result<CacheableResult, Error> {
-        let Some(token) = earlier.secret().filter(|_| result.index() != options.min_index) else { return Ok(result) };
-        let may = self.resolve(token).await?;
+        let may = self.permissions_after_wait(&earlier, options, result.index()).await?;
 
         let rules = |may: &dyn Authorizer| may.compiled_rules().map(|rules| rules.digest());
-        if rules(&*may).is_some() && rules(&*may) == rules(&*earlier) {
+        if Arc::ptr_eq(&may, &earlier) || rules(&*may).is_some() && rules(&*may) == rules(&*earlier) {
             return Ok(result);
         }
         Ok(self.parts.server.read_shared(query, &options.at_once(), &may, key).await?)
+    }
+
+    /// Resolves the token of a query that has waited. The primary datacenter is not asked for a result that the caller
+    /// has already.
+    pub(crate) async fn permissions_after_wait(
+        &self,
+        earlier: &Arc<dyn Authorizer>,
+        options: &ReadOptions,
+        index: Index,
+    ) -> Result<Arc<dyn Authorizer>, Error> {
+        match earlier.secret().filter(|token| index != options.min_index || !self.is_remote_token(token)) {
+            Some(token) => self.resolve(token).await,
+            None => Ok(Arc::clone(earlier)),
+        }
     }
 
     /// Runs an endpoint, or forwards it to the primary datacenter if that owns the affected data.

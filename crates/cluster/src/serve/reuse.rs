@@ -175,11 +175,10 @@ impl<'a> Batch<'a> {
             && let Some(viewed) = Viewed::of(&*query, server, &*may)
         {
             let began = Instant::now();
-            if let Some(result) = Box::pin(self.read_view(read, viewed, &options, may)).await? {
+            if let Some(result) = Box::pin(self.read_view(read, viewed, &options, &mut may)).await? {
                 return Ok(result);
             }
             options = options.after(began.elapsed());
-            may = server.resolve(&read.token).await?;
         }
 
         let key = cache_key(read);
@@ -202,24 +201,25 @@ impl<'a> Batch<'a> {
         Ok(self.name(read, &encoded, options.mode))
     }
 
-    /// Waits like the query, and answers from its view. `None` if the query must be run after all.
+    /// Waits like the query, updates `may`, and answers from the view. `None` if the query must be run after all.
     async fn read_view(
         &mut self,
         read: &Read,
         query: Viewed,
         options: &ReadOptions,
-        mut may: Arc<dyn Authorizer>,
+        may: &mut Arc<dyn Authorizer>,
     ) -> Result<Option<ReadResult>, Error> {
         let Features { server, views, .. } = &*self.call.features;
         let timer = server.time_call(Some(&HealthServiceNodes::SPEC), Some(options));
-        Server::read_shared(server, &query, options, &may, None).await.map_err(|error| server.refusal(error))?;
+        let waited = Server::read_shared(server, &query, options, may, None).await;
+        let index = waited.map_err(|error| server.refusal(error))?.index();
         timer.succeeded();
 
         if !options.min_index.is_zero() {
-            may = server.resolve(&read.token).await?;
+            *may = server.permissions_after_wait(may, options, index).await?;
         }
 
-        Ok(views.read(server, &query, &read.args.0, &*may, |View { versions, index, work_bytes, .. }| {
+        Ok(views.read(server, &query, &read.args.0, &**may, |View { versions, index, work_bytes, .. }| {
             self.work_bytes += work_bytes;
 
             let digest = versions.digest();

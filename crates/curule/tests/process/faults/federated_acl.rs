@@ -5,7 +5,7 @@ use std::time::Duration;
 use conformance::{Agent, Value, json};
 
 use crate::clusters::datacenters::{federate, server};
-use crate::fixture::RECOVERY;
+use crate::fixture::{RECOVERY, client};
 use crate::harness::{Home, Process, wait_until};
 
 pub(crate) const ROOT: &str = "9b4c5f0e-6d0a-4d3a-8f0e-2f6f1f2c7a11";
@@ -30,7 +30,8 @@ pub(crate) fn follower(datacenter: &str, node: &str, acl: &str) -> (Home, Proces
 pub(crate) fn follower_with(replication: &str, datacenter: &str, node: &str, acl: &str) -> (Home, Process) {
     let config = format!(
         "primary_datacenter = \"dc1\" acl {{ enabled = true default_policy = \"deny\" token_ttl = \"1s\" {acl} \
-         tokens {{ replication = {replication:?} agent = {ROOT:?} agent_recovery = {RECOVERY:?} }} }}"
+         tokens {{ replication = {replication:?} agent = {ROOT:?} agent_recovery = {RECOVERY:?} }} }} \
+         telemetry {{ prometheus_retention_time = \"1h\" }}"
     );
     server(datacenter, node, &config, None)
 }
@@ -168,30 +169,45 @@ fn a_blocking_query_looks_its_token_up_again_before_it_answers() {
 #[test]
 fn a_blocking_query_that_times_out_keeps_its_data_while_the_primary_is_down() {
     let (_home1, first) = independent("dc1", "a1");
-    let (_home2, second) = follower("dc2", "b1", r#"down_policy = "deny""#);
-    federate(&second, &first);
-    wait_until("the key is written", || put(&second, ROOT, "/v1/kv/a", &json!(1)).0 == 200);
+    let secondary = follower("dc2", "b1", r#"down_policy = "deny""#);
+    federate(&secondary.1, &first);
+    let secondary = [secondary];
+    let second = &secondary[0].1;
+    let acl = format!("acl {{ enabled = true tokens {{ agent = {ROOT:?} }} }}");
+    let (_home3, client) = client("c1", &format!(r#"datacenter = "dc2" primary_datacenter = "dc1" {acl}"#), &secondary);
 
-    let get = |path: &str| second.get(path).header("X-Consul-Token", ROOT).send();
-    let index = get("/v1/kv/a").index();
-    let parked = || {
-        let metrics = second.get("/v1/agent/metrics").header("X-Consul-Token", RECOVERY).json();
-        let gauges = metrics["Gauges"].as_array().into_iter().flatten();
-        let mut blocking =
-            gauges.filter(|it| it["Name"].as_str().is_some_and(|name| name.ends_with("queries_blocking")));
-        blocking.next().and_then(|gauge| gauge["Value"].as_f64())
+    // A server answers a client agent from a view if the service is large, and open to the token.
+    for id in 0..80 {
+        let body = json!({"Node": "n", "Address": "127.0.0.9", "Service": {"ID": format!("s{id}"), "Service": "web"}});
+        wait_until("the instance is registered", || put(&client, ROOT, "/v1/catalog/register", &body).0 == 200);
+    }
+    assert_eq!(put(second, ROOT, "/v1/kv/a", &json!(1)).0, 200);
+
+    let get = |agent: &Agent, path: &str| agent.get(path).header("X-Consul-Token", ROOT).send();
+    let queries = || {
+        let metrics = second.get("/v1/agent/metrics?format=prometheus").header("X-Consul-Token", RECOVERY).status(200);
+        metrics.text().lines().find_map(|line| line.strip_prefix("consul_rpc_query ")?.parse::<u64>().ok())
     };
 
-    let parked_before = parked();
     std::thread::scope(|scope| {
-        let watcher = scope.spawn(|| get(&format!("/v1/kv/a?raw&index={index}&wait=4s")));
-        wait_until("the query waits", || parked() > parked_before);
+        let watchers = [(second, "/v1/kv/a"), (&client, "/v1/health/service/web")].map(|(agent, path)| {
+            let before = get(agent, path);
+            let blocking = format!("{path}?index={}&wait=4s", before.index());
+            let queries_before = queries();
+
+            let watcher = scope.spawn(move || get(agent, &blocking));
+            wait_until("the server runs the query", || queries() > queries_before);
+            (before, watcher)
+        });
         first.crash();
 
-        let answer = watcher.join().expect("it was answered");
-        assert_eq!((answer.code, answer.index(), answer.text().as_str()), (200, index, "1"));
+        for (before, watcher) in watchers {
+            let answer = watcher.join().expect("it was answered");
+            assert_eq!((answer.code, answer.index()), (200, before.index()), "{}", answer.label);
+            assert!(answer.body == before.body, "{} has {}", answer.label, answer.text());
+        }
     });
-    assert_eq!(get("/v1/kv/a").code, 403);
+    assert_eq!(get(second, "/v1/kv/a").code, 403);
 }
 
 #[test]
