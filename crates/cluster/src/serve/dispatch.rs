@@ -20,7 +20,7 @@ use wire::msgpack;
 use wire::rpc::{Empty, Fault};
 
 use super::audit::{audit_call, audits_calls};
-use super::follower_watch;
+use super::follower_watch::FollowerWatch;
 use super::method::{Call, Methods};
 use super::serve_query::in_turns;
 use crate::route::call::{Attempt, Request};
@@ -113,11 +113,14 @@ impl Dispatcher {
 
         let is_watch = name == reuse::SPEC.name && !blocks.is_zero() && options.mode() == ReadMode::Default;
         let may_wait_here = is_watch && route.answering_server().is_some_and(|server| !server.is_leader());
-        if may_wait_here && let Some(body) = answer_at_follower(call(Arc::clone(&may), options.clone())).await {
+        let watch = may_wait_here.then(|| FollowerWatch::accept(call(Arc::clone(&may), options.clone()))).flatten();
+        let mut is_first = watch.is_none();
+        if let Some(watch) = watch
+            && let Some(body) = answer_at_follower(watch).await
+        {
             return Ok(body);
         }
 
-        let mut is_first = !may_wait_here;
         let attempt = |attempt| {
             // A repeated query blocks only for the rest of its wait.
             let is_repeated = !std::mem::take(&mut is_first) && !blocks.is_zero();
@@ -185,8 +188,8 @@ impl Dispatcher {
 }
 
 /// Boxed, so that other parked queries do not keep room for it.
-fn answer_at_follower(call: Call) -> BoxFuture<'static, Option<Vec<u8>>> {
-    Box::pin(async move { msgpack::to_vec(&in_turns(pin!(follower_watch::answer(&call))).await?).ok() })
+fn answer_at_follower(watch: Box<FollowerWatch>) -> BoxFuture<'static, Option<Vec<u8>>> {
+    Box::pin(async move { msgpack::to_vec(&in_turns(pin!(watch.answer())).await?).ok() })
 }
 
 /// Drops the source of a query from another datacenter. That caller is equally far from all local nodes, even one with
