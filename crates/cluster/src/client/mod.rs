@@ -101,11 +101,6 @@ impl ClientAnswers {
         })
     }
 
-    /// Whether a route leads to this agent's datacenter. Answers of others are only cached.
-    pub(crate) fn is_local(&self, route: &Route) -> bool {
-        self.route.datacenter() == route.datacenter()
-    }
-
     #[must_use]
     pub fn now(&self) -> Now {
         Now { time: self.started.elapsed(), wall: server::wall_clock().unix_seconds(), dice: rand::random() }

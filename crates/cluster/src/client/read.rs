@@ -132,7 +132,7 @@ impl ClientAnswers {
         leeway: Leeway<'a>,
     ) -> BoxFuture<'a, Result<Cached<Answered>, Error>> {
         Box::pin(async move {
-            let question = Arc::new(question_of(route, self.is_local(route), read, discovery)?);
+            let question = Arc::new(question_of(route, read, discovery)?);
             let caching = match leeway.cache {
                 Some(control) => Some(Box::pin(self.caching(route, &question, leeway.filter, control)).await?),
                 None => None,
@@ -209,12 +209,9 @@ impl ClientAnswers {
     }
 }
 
-fn question_of(
-    route: &Route,
-    is_local: bool,
-    read: &Read<'_>,
-    discovery: Option<&dyn Discovery>,
-) -> Result<Question, Error> {
+fn question_of(route: &Route, read: &Read<'_>, discovery: Option<&dyn Discovery>) -> Result<Question, Error> {
+    // The answers of other datacenters are only cached.
+    let is_local = route.is_client_at_home();
     let args = Bytes::from(read.query.encode().map_err(Error::other)?);
     let is_shared = is_local && args.len() <= ARGS_BYTES_MAX;
     let sharing = if is_shared { ClientAnswers::sharing(route, read) } else { Sharing::None };

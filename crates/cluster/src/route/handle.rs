@@ -154,7 +154,7 @@ impl Route {
     }
 
     /// Whether this is a client agent's route for its own datacenter.
-    pub(super) fn is_client_at_home(&self) -> bool {
+    pub(crate) fn is_client_at_home(&self) -> bool {
         matches!(&self.role, Role::Client { home, .. } if *home == self.client.datacenter)
     }
 

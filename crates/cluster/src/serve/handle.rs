@@ -129,7 +129,7 @@ impl Cluster {
     /// The answers of a client agent, if requests are for its own datacenter.
     #[must_use]
     pub fn client_answers(&self) -> Option<&Arc<ClientAnswers>> {
-        self.cache().filter(|answers| answers.is_local(&self.route))
+        self.cache().filter(|_| self.route.is_client_at_home())
     }
 
     /// The same, unless this agent does not answer without servers.
