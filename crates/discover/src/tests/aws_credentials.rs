@@ -33,10 +33,14 @@ async fn aws(token_status: u16) -> MockServer {
     ])
     .await;
     api.write("token", "a.token\n");
-    // The SHA-1 of "corp".
-    let sso_cache = ".aws/sso/cache/ee0bfd2552fbd840c02cc48b6e823320543c450f.json";
-    api.write(sso_cache, r#"{"accessToken": "of-sso"}"#);
-    api.convert_to_utf16(sso_cache);
+
+    // Named by the SHA-1 of "corp", and of "wide".
+    let corp = ".aws/sso/cache/ee0bfd2552fbd840c02cc48b6e823320543c450f.json";
+    let wide = ".aws/sso/cache/414768af9d215e9c9e57d087f0d15005222eb5b5.json";
+    for sso_cache in [corp, wide] {
+        api.write(sso_cache, r#"{"accessToken": "of-sso"}"#);
+    }
+    api.convert_to_utf16(wide);
     api
 }
 
@@ -96,6 +100,7 @@ async fn the_default_profile_chooses_the_principal() {
         ),
         (format!("{sso}\nsso_session = corp\n[sso-session corp]\nsso_region = r"), "sso"),
         (format!("{sso}\nsso_start_url = corp\nsso_region = r"), "sso"),
+        (format!("{sso}\nsso_start_url = wide\nsso_region = r"), "sso"),
     ] {
         assert_eq!(signers(&format!("[default]\n{config}"), &[("AWS_ENDPOINT_URL_SSO", "http://{here}")]).await, keys);
     }
