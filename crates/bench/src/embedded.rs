@@ -63,6 +63,7 @@ fn server_config(management: Option<&str>) -> server::Config {
         timing: server::Timing::of_multiplier(1),
         acls: management.map(|_| acl::DefaultPolicy::Allow),
         key_list_policy: false,
+        is_secondary: false,
         bootstrap: true,
         joins_others: false,
         dialer: Default::default(),

@@ -27,6 +27,7 @@ pub(crate) fn config() -> Config {
         timing: server::Timing::of_multiplier(1),
         acls: None,
         key_list_policy: false,
+        is_secondary: false,
         bootstrap: true,
         joins_others: false,
         dialer: Default::default(),

@@ -53,6 +53,7 @@ pub(crate) fn server(runtime: &Runtime, node_id: &str, tls: Policy) -> server::C
         timing: timing(runtime),
         acls: acls(runtime),
         key_list_policy: runtime.acl.enable_key_list_policy,
+        is_secondary: follows_primary(runtime),
         bootstrap: runtime.dev_mode || runtime.bootstrap || runtime.bootstrap_expect == 1,
         joins_others: !runtime.dev_mode && !runtime.joining.lan.addresses.is_empty(),
         dialer: dialer(runtime, tls),

@@ -33,6 +33,7 @@ fn config(dir: &Path) -> Config {
         timing: server::Timing::of_multiplier(1),
         acls: None,
         key_list_policy: false,
+        is_secondary: false,
         bootstrap: true,
         joins_others: false,
         dialer: Default::default(),

@@ -60,6 +60,7 @@ impl Running {
             timing: replica::Timing::of_multiplier(1),
             acls: None,
             key_list_policy: false,
+            is_secondary: false,
             bootstrap: false,
             joins_others: false,
             dialer: Default::default(),

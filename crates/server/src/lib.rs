@@ -126,6 +126,8 @@ pub struct Config {
     pub acls: Option<DefaultPolicy>,
     /// Whether listing keys needs `key:list` (`acl.enable_key_list_policy`).
     pub key_list_policy: bool,
+    /// Whether another datacenter is the primary one.
+    pub is_secondary: bool,
     /// Bootstraps a single-server cluster if this server has none yet (`-bootstrap`, `-bootstrap-expect=1`, `-dev`).
     pub bootstrap: bool,
     /// It has addresses to join, so a cluster may exist. It looks for that before it leads alone.
@@ -351,7 +353,7 @@ impl Server {
             heard_as_leader: AtomicBool::new(false),
             doubted_from: AtomicU64::new(u64::MAX),
             answers: ResponseCache::new(Arc::clone(&registry), answers::BYTES_MAX),
-            tokens: tokens::Tokens::new(&config.datacenter, config.acls),
+            tokens: tokens::Tokens::new(&config.datacenter, config.is_secondary, config.acls),
             history,
             change_times,
             meters: monitoring::Meters::default(),

@@ -33,6 +33,7 @@ pub(crate) fn config(data_dir: Option<&std::path::Path>) -> Config {
         timing: replica::Timing::of_multiplier(1),
         acls: None,
         key_list_policy: false,
+        is_secondary: false,
         bootstrap: true,
         joins_others: false,
         dialer: Default::default(),

@@ -14,7 +14,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use acl::{AllowAll, Authorizer, DefaultPolicy, Grants, Secret, TokenAuthorizer};
 use arc_swap::ArcSwapOption;
 use parking_lot::RwLock;
-use state::acl::{AclVersion, Basis, last_changed, resolve};
+use state::acl::{AclVersion, Basis, Refused, last_changed, resolve};
 use state::{Index, ReadSet, State};
 use wire::time::GoTime;
 
@@ -34,6 +34,7 @@ pub fn wall_clock() -> GoTime {
 /// Resolves tokens and caches the results.
 pub(crate) struct Tokens {
     datacenter: String,
+    is_secondary: bool,
     /// `None` while ACLs are off.
     default: Option<DefaultPolicy>,
     everybody: Arc<dyn Authorizer>,
@@ -94,10 +95,11 @@ impl Resolved {
 }
 
 impl Tokens {
-    pub(crate) fn new(datacenter: &str, default: Option<DefaultPolicy>) -> Self {
+    pub(crate) fn new(datacenter: &str, is_secondary: bool, default: Option<DefaultPolicy>) -> Self {
         let datacenter = datacenter.to_owned();
         Tokens {
             datacenter,
+            is_secondary,
             default,
             everybody: Arc::new(AllowAll),
             next: AtomicU64::new(0),
@@ -204,7 +206,7 @@ impl Tokens {
                     return Ok(told);
                 }
                 let own = self.recovery.load_full().filter(|own| own.secret().is_some_and(|own| own.matches(secret)));
-                let may = own.ok_or(state::Error::from(unknown))?;
+                let may = own.ok_or_else(|| self.refusal(unknown))?;
                 return Ok(Resolved { may, ends: None, basis: Arc::default() });
             }
         };
@@ -221,6 +223,14 @@ impl Tokens {
         let epoch = kept.epoch_of(state);
         kept.by_secret.put(secret, &grants, (epoch, resolved.clone()));
         Ok(resolved)
+    }
+
+    /// A secondary datacenter is never bootstrapped itself, so its refusal of a token must not ask for that.
+    fn refusal(&self, refused: Refused) -> state::Error {
+        match refused {
+            Refused::NotBootstrapped if self.is_secondary => Refused::NotFound.into(),
+            other => other.into(),
+        }
     }
 }
 
@@ -314,7 +324,7 @@ mod tests {
 
     #[test]
     fn cached_tokens_follow_the_state() {
-        let tokens = Tokens::new("dc1", Some(DefaultPolicy::Deny));
+        let tokens = Tokens::new("dc1", false, Some(DefaultPolicy::Deny));
         let mut state = State::default();
         assert!(tokens.authorizer(&state, "s").is_err_and(|error| is_unknown(&error)));
         assert!(!tokens.authorizer(&state, "").unwrap().allows(Need::read(Resource::Key(b"a"))));
@@ -338,7 +348,7 @@ mod tests {
         let [own, other] = ["00000000-2222-0000-0000-000000000000", "00000000-3333-0000-0000-000000000000"];
         let batch = json!({"Tokens": [{"AccessorID": own, "SecretID": "s", "Policies": [{"ID": own}]}]});
 
-        let tokens = Tokens::new("dc1", Some(DefaultPolicy::Deny));
+        let tokens = Tokens::new("dc1", false, Some(DefaultPolicy::Deny));
         let mut state = State::default();
         state.apply(Index(1), set_policy(own, "read"));
         state.apply(Index(2), Command::Acl(AclCommand::TokenSet(serde_json::from_value(batch).unwrap())));
@@ -355,7 +365,7 @@ mod tests {
 
     #[test]
     fn recovery_token_works_without_state_until_unset() {
-        let tokens = Tokens::new("dc1", Some(DefaultPolicy::Deny));
+        let tokens = Tokens::new("dc1", false, Some(DefaultPolicy::Deny));
         let rules = Arc::new(Rules::parse("node_prefix \"\" { policy = \"read\" }").unwrap());
         let grants = Arc::new(Grants::compile(&[Named { name: "recovery".into(), rules }], DefaultPolicy::Deny));
         let recovery = TokenAuthorizer::new(Secret::new("r"), Some("agent-recovery:n".into()), grants);
@@ -369,7 +379,7 @@ mod tests {
 
     #[test]
     fn a_full_table_of_remote_tokens_drops_only_the_oldest() {
-        let tokens = Tokens::new("dc1", Some(DefaultPolicy::Deny));
+        let tokens = Tokens::new("dc1", false, Some(DefaultPolicy::Deny));
         for number in 0..=CACHED_TOKENS_MAX {
             let token = RemoteToken { may: Arc::new(AllowAll), expires: None };
             tokens.told(&Secret::new(number.to_string()), Some(token), Index(1));
@@ -385,14 +395,14 @@ mod tests {
         let grants = Grants::compile(&[Named { name: "large".into(), rules: Arc::new(rules) }], DefaultPolicy::Deny);
         let may = Arc::new(TokenAuthorizer::new(Secret::new("s"), None, Arc::new(grants)));
 
-        let tokens = Tokens::new("dc1", Some(DefaultPolicy::Deny));
+        let tokens = Tokens::new("dc1", false, Some(DefaultPolicy::Deny));
         tokens.told(&Secret::new("s"), Some(RemoteToken { may, expires: None }), Index(1));
         assert!(tokens.bytes() > 100_000);
     }
 
     #[test]
     fn cached_tokens_expire() {
-        let tokens = Tokens::new("dc1", Some(DefaultPolicy::Deny));
+        let tokens = Tokens::new("dc1", false, Some(DefaultPolicy::Deny));
         let mut state = State::default();
         state.apply(Index(1), management("s", Some(GoTime::from_unix(1, 0))));
         assert!(tokens.authorizer(&state, "s").is_err_and(|error| is_unknown(&error)));
@@ -400,7 +410,7 @@ mod tests {
 
     #[test]
     fn everything_is_allowed_when_acls_are_disabled() {
-        let tokens = Tokens::new("dc1", None);
+        let tokens = Tokens::new("dc1", false, None);
         assert!(tokens.authorizer(&State::default(), "nobody's").unwrap().allows_everything());
     }
 }

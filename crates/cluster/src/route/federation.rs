@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use acl::{Authorizer, Denied, ForwardedToken, Secret};
+use acl::{Authorizer, ForwardedToken, Secret};
 use arc_swap::ArcSwap;
 use futures_util::future::BoxFuture;
 use net::gateways::Gateways;
@@ -161,7 +161,7 @@ impl LocalServer {
             return self.resolver().at_consul(self, token).await;
         }
         self.fetch_token(token).await;
-        self.authorizer(token.expose()).map_err(|error| self.refusal(error))
+        Ok(self.authorizer(token.expose())?)
     }
 
     /// Resolves the token of a request, unless that was done when it arrived.
@@ -203,15 +203,6 @@ impl LocalServer {
     /// Whether only the primary datacenter can know this token. This server then learns of no change to it.
     pub(crate) fn is_remote_token(&self, token: &Secret) -> bool {
         self.remote_primary().is_some() && self.acls_enabled() && !self.has_token(token)
-    }
-
-    /// A secondary datacenter is never bootstrapped itself, so its refusal of a token must not ask for that.
-    pub(crate) fn refusal(&self, error: server::Error) -> Error {
-        let error = Error::from(error);
-        if error.is_unknown_token() && self.remote_primary().is_some() {
-            return state::Error::from(Denied::unknown_token()).into();
-        }
-        error
     }
 
     /// Whether the token can be resolved locally. Once tokens have been replicated, a local miss is authoritative too.

@@ -247,7 +247,7 @@ impl LocalServer {
         self.parts.server.read_shared(query, options, may, key).then(move |result| {
             match (result.inspect(|_| timer.succeeded()), remote) {
                 (Ok(result), Some(may)) => self.reauthorize(result, query, options, may, key).boxed().left_future(),
-                (result, _) => ready(result.map_err(|error| self.refusal(error))).right_future(),
+                (result, _) => ready(result.map_err(Error::from)).right_future(),
             }
         })
     }

@@ -164,7 +164,7 @@ impl Cluster {
             Some(server) if server.relays() && server.acls_enabled() => Ok(undecided()),
             Some(server) => match server.authorizer(token.expose()) {
                 Err(server::Error::Refused(_)) if !server.is_leader() => Ok(undecided()),
-                known => known.map_err(|error| server.refusal(error)),
+                known => Ok(known?),
             },
             None => Ok(Arc::new(ForwardedToken::granting(token.clone()))),
         }

@@ -211,8 +211,7 @@ impl<'a> Batch<'a> {
     ) -> Result<Option<ReadResult>, Error> {
         let Features { server, views, .. } = &*self.call.features;
         let timer = server.time_call(Some(&HealthServiceNodes::SPEC), Some(options));
-        let waited = Server::read_shared(server, &query, options, may, None).await;
-        let index = waited.map_err(|error| server.refusal(error))?.index();
+        let index = Server::read_shared(server, &query, options, may, None).await?.index();
         timer.succeeded();
 
         if !options.min_index.is_zero() {
