@@ -180,6 +180,13 @@ pub(crate) fn this(agent: &Agent) -> Value {
     agent.get("/v1/agent/self").header("X-Consul-Token", RECOVERY).json()
 }
 
+/// The value of a Prometheus series without labels. A gauge is set only every ten seconds.
+pub(crate) fn metric(agent: &Agent, name: &str) -> Option<f64> {
+    let metrics =
+        agent.get("/v1/agent/metrics?format=prometheus").header("X-Consul-Token", RECOVERY).status(200).text();
+    metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
+}
+
 pub(crate) fn lan(agent: &Agent) -> String {
     let member = &this(agent)["Member"];
     format!("{}:{}", member["Addr"].as_str().expect("an address"), member["Port"])

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::clusters::datacenters;
 use crate::faults::discarding::await_cause;
-use crate::fixture::{FAST, Fixture, Member, client, client_home, lan, leading, server, server_home, settle};
+use crate::fixture::{FAST, Fixture, Member, client, client_home, lan, leading, metric, server, server_home, settle};
 use crate::harness::{Home, Process, assert_throughout, wait_until};
 
 const CLUSTER: &str = "curule_cluster";
@@ -455,10 +455,7 @@ fn a_blocking_query_ends_when_its_server_gives_up_the_history() {
     let (_home, empty) = server("empty", metrics, &["-bootstrap-expect=1", "-retry-join=127.0.0.1:1"], &[]);
     settle([&empty].into_iter());
 
-    let parked = || {
-        let text = empty.get("/v1/agent/metrics?format=prometheus").send().text();
-        text.lines().find_map(|line| line.strip_prefix("consul_rpc_queries_blocking ")?.parse::<usize>().ok())
-    };
+    let parked = || metric(&empty, "consul_rpc_queries_blocking");
     let modes = ["stale", "consistent"].repeat(20);
 
     std::thread::scope(|scope| {
@@ -466,7 +463,7 @@ fn a_blocking_query_ends_when_its_server_gives_up_the_history() {
             let read = empty.get(format!("/v1/kv/?keys&{mode}&index=9999"));
             scope.spawn(|| read.status(200));
         }
-        wait_until("the queries wait", || parked() >= Some(modes.len()));
+        wait_until("the queries wait", || parked() >= Some(modes.len() as f64));
         join(&empty, &old);
     });
 }

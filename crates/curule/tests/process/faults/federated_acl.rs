@@ -5,7 +5,7 @@ use std::time::Duration;
 use conformance::{Agent, Value, json};
 
 use crate::clusters::datacenters::{federate, server};
-use crate::fixture::{RECOVERY, client};
+use crate::fixture::{RECOVERY, client, metric};
 use crate::harness::{Home, Process, wait_until};
 
 pub(crate) const ROOT: &str = "9b4c5f0e-6d0a-4d3a-8f0e-2f6f1f2c7a11";
@@ -184,10 +184,7 @@ fn a_blocking_query_that_times_out_keeps_its_data_while_the_primary_is_down() {
     assert_eq!(put(second, ROOT, "/v1/kv/a", &json!(1)).0, 200);
 
     let get = |agent: &Agent, path: &str| agent.get(path).header("X-Consul-Token", ROOT).send();
-    let queries = || {
-        let metrics = second.get("/v1/agent/metrics?format=prometheus").header("X-Consul-Token", RECOVERY).status(200);
-        metrics.text().lines().find_map(|line| line.strip_prefix("consul_rpc_query ")?.parse::<u64>().ok())
-    };
+    let queries = || metric(second, "consul_rpc_query");
 
     std::thread::scope(|scope| {
         let watchers = [(second, "/v1/kv/a"), (&client, "/v1/health/service/web")].map(|(agent, path)| {

@@ -8,7 +8,7 @@ use nix::sys::signal::Signal;
 use crate::clusters::cluster_acl::{ACL, ROOT, token};
 use crate::clusters::datacenters::server;
 use crate::faults::servers_away::freeze;
-use crate::fixture::{Fixture, Member, client, leading};
+use crate::fixture::{Fixture, Member, client, leading, metric};
 use crate::harness::{Process, SeededRng, wait_until};
 
 const TOKEN: &str = "X-Consul-Token";
@@ -337,9 +337,4 @@ fn limited_reads(server: &Agent) -> u64 {
 
 fn counter(agent: &Agent, name: &str) -> f64 {
     metric(agent, name).expect("the metric is declared")
-}
-
-fn metric(agent: &Agent, name: &str) -> Option<f64> {
-    let metrics = agent.get("/v1/agent/metrics?format=prometheus").status(200).text();
-    metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
 }
