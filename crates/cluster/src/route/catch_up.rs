@@ -8,16 +8,18 @@ use futures_util::future::BoxFuture;
 use server::ReadMode;
 use tokio::time::{Instant, timeout};
 
+use super::endpoint::Endpoint as _;
 use super::handle::Caller;
 use super::index::LeaderIndex;
-use crate::{Error, LocalServer};
+use crate::{Error, LocalServer, RateClass};
 
 /// A client agent uses its cached copy of a token after a second. The refusal of a deleted token must arrive sooner.
 const NEW_TOKEN_WAIT: Duration = Duration::from_millis(500);
 
 impl LocalServer {
-    /// Waits until this server has applied every write that was acknowledged before this call.
+    /// Waits until this server has applied every write that was acknowledged before this call. It counts as a read here.
     pub async fn catch_up_with_leader(&self, mode: ReadMode) -> Result<(), Error> {
+        self.admit(&LeaderIndex::SPEC.counted_as(RateClass::Read))?;
         self.catch_up_for(Caller::Agent, mode).await
     }
 

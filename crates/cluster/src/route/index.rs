@@ -19,7 +19,8 @@ pub struct LeaderIndex {
 }
 
 impl Endpoint for LeaderIndex {
-    const SPEC: MethodSpec = MethodSpec::read("Curule.LeaderIndex", Level::MESH);
+    /// The follower that asks has counted this call, or the queries that share it. A refusal would waste those queries.
+    const SPEC: MethodSpec = MethodSpec::read("Curule.LeaderIndex", Level::MESH).exempt();
     type Part = LocalServer;
     type Answer = Index;
 

@@ -14,10 +14,11 @@ use state::{Command, Index, Outcome, Query};
 
 use super::{Dispatcher, Method, Methods};
 use crate::rpc::envelope::{Meta, Options, pack_query};
+use crate::rpc::limits::{Exceeded, RequestLimits};
 use crate::rpc::tests::{round_trip, unpack};
 use crate::rpc::{Fields, RpcQuery, commands, reuse};
 use crate::tests::{config, start_with_features};
-use crate::{HandledBy, MethodSpec, RateClass};
+use crate::{Error, HandledBy, MethodSpec, RateClass};
 
 #[test]
 fn query_round_trips_with_its_options() {
@@ -102,6 +103,8 @@ fn methods_count_against_the_same_rate_limit_as_in_consul() {
             _ if *name == "Catalog.FetchExternalChecks" => RateClass::Exempt,
             // The write that follows is counted.
             _ if *name == "Curule.ReceiptIndex" => RateClass::Exempt,
+            // The follower that asks has counted it.
+            _ if *name == "Curule.LeaderIndex" => RateClass::Exempt,
             // Its reads are counted one by one.
             _ if *name == reuse::SPEC.name => RateClass::Exempt,
             _ if writes.split(' ').any(|verb| name.ends_with(verb)) => RateClass::Write,
@@ -109,6 +112,16 @@ fn methods_count_against_the_same_rate_limit_as_in_consul() {
         };
         assert_eq!(*rate_class, expected, "{name}");
     }
+}
+
+#[tokio::test]
+async fn a_catch_up_counts_as_a_read_unless_watchers_share_it() {
+    let server = &start_with_features(config()).server;
+    server.set_request_limits(RequestLimits { read_rate: Some(0.0001), write_rate: None, is_enforcing: true });
+
+    assert_eq!(server.catch_up_with_leader(ReadMode::Default).await, Ok(()));
+    assert_eq!(server.catch_up_with_leader(ReadMode::Default).await, Err(Error::RateLimited(Exceeded::Server)));
+    assert_eq!(server.catch_up_since(tokio::time::Instant::now()).await, Ok(()));
 }
 
 #[test]

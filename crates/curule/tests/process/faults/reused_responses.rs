@@ -274,6 +274,7 @@ fn a_follower_answers_the_watchers_of_a_large_service_and_misses_no_write() {
     };
     let index = |server: &Agent| server.get("/v1/health/service/web?consistent").status(200).index();
     let watch = |index: u64| client.get(format!("/v1/health/service/web?index={index}")).status(200);
+    let limited_reads = |server: &Agent| limited_calls(server, "Health.ServiceNodes");
     let instances = |answer: Answer| answer.json().as_array().map_or(0, Vec::len);
 
     (0..80).for_each(|id| register(&servers[0].1, id));
@@ -298,6 +299,7 @@ fn a_follower_answers_the_watchers_of_a_large_service_and_misses_no_write() {
     });
     assert_eq!((answer.header("X-Consul-Lastcontact"), answer.header("X-Consul-Knownleader")), ("0", "true"));
     assert_eq!((instances(answer), limited_reads(follower) - reads_before), (81, 1));
+    assert_eq!([follower, leader].map(|server| limited_calls(server, "Curule.LeaderIndex")), [0, 0]);
     wait_until("the follower has a view", || metric(follower, VIEW_BYTES) > Some(0.0));
 
     // The follower thaws far behind. Its first change of the service is not the newest one.
@@ -327,12 +329,12 @@ fn a_follower_answers_the_watchers_of_a_large_service_and_misses_no_write() {
     });
 }
 
-/// The reads of health, and the calls for the leader's index, that have exceeded the rate limit.
-fn limited_reads(server: &Agent) -> u64 {
+/// The calls of this method that have exceeded the rate limit.
+fn limited_calls(server: &Agent, method: &str) -> u64 {
     let metrics = server.get("/v1/agent/metrics?format=prometheus").status(200).text();
     let exceeded = metrics.lines().filter(|line| line.starts_with("consul_rpc_rate_limit_exceeded"));
-    let reads = exceeded.filter(|line| line.contains("Health.ServiceNodes") || line.contains("Curule.LeaderIndex"));
-    reads.filter_map(|line| line.rsplit_once(' ')?.1.parse::<u64>().ok()).sum()
+    let calls = exceeded.filter(|line| line.contains(method));
+    calls.filter_map(|line| line.rsplit_once(' ')?.1.parse::<u64>().ok()).sum()
 }
 
 fn counter(agent: &Agent, name: &str) -> f64 {
