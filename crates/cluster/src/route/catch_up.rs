@@ -23,6 +23,11 @@ impl LocalServer {
         self.catch_up_for(Caller::Agent, mode).await
     }
 
+    /// Like [`LocalServer::catch_up_with_leader`], for a request that the rate limits have counted already.
+    pub async fn catch_up_uncounted(&self, mode: ReadMode) -> Result<(), Error> {
+        self.catch_up_for(Caller::Task, mode).await
+    }
+
     async fn catch_up_for(&self, caller: Caller, mode: ReadMode) -> Result<(), Error> {
         let route = self.route_for(caller);
         let anonymous: Arc<dyn Authorizer> = Arc::new(AllowAll);
@@ -38,7 +43,7 @@ impl LocalServer {
 
         if *caught_up_to <= Some(since) {
             let asked_at = Instant::now();
-            self.catch_up_for(Caller::Task, ReadMode::Default).await?;
+            self.catch_up_uncounted(ReadMode::Default).await?;
             *caught_up_to = Some(asked_at);
         }
         Ok(())

@@ -185,7 +185,7 @@ impl Subscription {
         if *mode == ReadMode::Stale && server.has_caught_up() && self.cursor.index <= server.state().applied() {
             return Ok(());
         }
-        server.catch_up_with_leader(*mode).await.map_err(explain_unsupported)
+        server.catch_up_uncounted(*mode).await.map_err(explain_unsupported)
     }
 
     /// The token's current permissions. Fails if this server may be too far behind to know them.

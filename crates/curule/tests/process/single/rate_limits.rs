@@ -1,5 +1,6 @@
 //! `limits.request_limits`, `limits.rpc_rate` and `cache`. The rates are so low that no bucket refills during a test.
 
+use crate::clusters::streams::Stream;
 use crate::fixture::client;
 use crate::harness::{Home, Process, wait_until};
 
@@ -39,6 +40,18 @@ fn a_server_limits_reads_and_writes_separately() {
         client.1.get("/v1/kv/a").status(200);
         server.1.get("/v1/agent/metrics").send().text().contains("permissive")
     });
+}
+
+#[test]
+fn opening_a_stream_counts_as_one_read() {
+    let home = Home::durable().config("");
+    let process = home.start();
+    let server = (home, process);
+    server.1.put("/v1/kv/a", "1").status(200);
+    reload(&server, "config1.hcl", r#"limits { request_limits { mode = "enforcing" read_rate = 0.0001 } }"#);
+
+    let _stream = Stream::request(&server.1, "key=a", "", "");
+    server.1.get("/v1/kv/a").status(429);
 }
 
 #[test]
