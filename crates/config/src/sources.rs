@@ -2,7 +2,7 @@
 //!
 //! Invariants: directories are read in the order of file names and not recursively; files in a directory that are
 //! neither `.json` nor `.hcl` are skipped with a warning unless a format was forced (naming such a file explicitly is
-//! an error); a later source overrides an earlier one.
+//! an error); a later source overrides an earlier one; every file overrides the settings in a [`DEFAULTS_COMMENT`].
 
 #![expect(clippy::disallowed_methods, reason = "runs at start-up, or in the lane of a reload")]
 
@@ -15,6 +15,9 @@ use crate::error::{Error, several};
 use crate::flags::Flags;
 use crate::written::{RawConfig, Setting};
 use crate::{defaults, deprecated, unbuilt};
+
+/// At the start of a line of an HCL file, this opens a comment whose settings are defaults. Consul skips it.
+pub const DEFAULTS_COMMENT: &str = "/* curule:default";
 
 /// Largest configuration file that is read.
 const MAX_FILE_BYTES: u64 = hcl::MAX_TEXT_BYTES as u64;
@@ -29,6 +32,34 @@ pub struct Source {
     pub name: String,
     pub format: Format,
     pub text: Vec<u8>,
+}
+
+impl Source {
+    /// The content of each [`DEFAULTS_COMMENT`]. It keeps its lines and columns, for error messages.
+    fn defaults(&self) -> Option<Source> {
+        let text = hcl::decode(&self.text).ok()?;
+        if self.format != Format::Hcl || !text.contains(DEFAULTS_COMMENT) {
+            return None;
+        }
+
+        let mut defaults = String::new();
+        let mut is_inside = false;
+        for mut line in text.lines() {
+            if let Some(rest) = line.strip_prefix(DEFAULTS_COMMENT) {
+                defaults += &" ".repeat(DEFAULTS_COMMENT.len());
+                line = rest;
+                is_inside = true;
+            }
+            if is_inside {
+                let end = line.find("*/");
+                defaults += &line[..end.unwrap_or(line.len())];
+                is_inside = end.is_none();
+            }
+            defaults.push('\n');
+        }
+
+        Some(Source { name: self.name.clone(), format: Format::Hcl, text: defaults.into_bytes() })
+    }
 }
 
 impl fmt::Debug for Source {
@@ -123,7 +154,8 @@ impl Sources {
             warnings.extend(unbuilt::enterprise(&mut from_flags));
         }
         merged.merge(flag_lists);
-        for file in &self.files {
+        let defaults: Vec<_> = self.files.iter().filter_map(Source::defaults).collect();
+        for file in defaults.iter().chain(&self.files) {
             merged.merge(self.one(file, &mut warnings)?);
         }
         merged.merge(std::mem::take(&mut flag_values));

@@ -506,6 +506,33 @@ fn debug_config_matches_consul() {
 }
 
 #[test]
+fn every_file_overrides_a_default_in_a_comment() {
+    let text = r#"
+/* curule:default
+node_name = "default"
+*/
+/* curule:default domain = "default" */
+/*
+datacenter = "ignored"
+*/
+#/* curule:default datacenter = "ignored" */
+"#;
+    let text = text.replace('\n', "\r\n");
+    let wide = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let source = |text| Source { name: "f.hcl".to_owned(), format: Format::Hcl, text };
+    let merge = |files| Sources { files, ..Sources::default() }.merge();
+
+    for text in [text.into(), wide] {
+        let (merged, _) = merge(vec![source(br#"node_name = "earlier""#.into()), source(text)]).expect("merges");
+        let values = ["node_name", "domain", "datacenter"].map(|key| merged.text(key));
+        assert_eq!(values, [Some("earlier"), Some("default"), Some("dc1")]);
+    }
+
+    let error = merge(vec![source(b"\n\n/* curule:default domain = ? */".into())]).expect_err("refused").to_string();
+    assert!(error.starts_with("failed to parse f.hcl: At 3:28:"), "{error}");
+}
+
+#[test]
 fn directories_are_read_in_order_and_skip_other_files() {
     let dir = tempfile::tempdir().expect("directory");
     let write = |name: &str, text: &str| fs::write(dir.path().join(name), text).expect("writes");

@@ -13,7 +13,7 @@ use std::{fs, io};
 
 use agent::trust::member::{Files, JoinError};
 use cli::Invocation;
-use config::sources::Source;
+use config::sources::{DEFAULTS_COMMENT, Source};
 use config::{Flags, Format, Host, Loaded, Runtime, Sources};
 use go::flags::{Flag, Kind};
 use go::quote;
@@ -89,7 +89,7 @@ impl Place {
         let data_dir = data_dir.to_string_lossy();
         let given =
             settings(part.is_server, [node, part.datacenter, &data_dir, parsed.text("bind"), parsed.text("advertise")]);
-        let default = hcl("defaults", &format!("data_dir = {}", quote(DEFAULT_DATA_DIR)));
+        let default = hcl("defaults", &format!("{DEFAULTS_COMMENT} data_dir = {} */", quote(DEFAULT_DATA_DIR)));
         let current = [vec![default], files.clone()].concat();
         let wanted = load([current.clone(), vec![hcl("flags", &given)]].concat())?.runtime;
         if files.iter().any(|file| file.name == path)
