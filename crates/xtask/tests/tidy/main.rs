@@ -4,6 +4,7 @@
 //! so they can also check a tree that does not compile.
 
 mod arrows;
+mod conffiles;
 mod dependencies;
 mod folders;
 mod grid;
