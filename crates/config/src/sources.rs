@@ -45,7 +45,9 @@ impl Source {
         let mut defaults = String::new();
         let mut is_inside = false;
         for mut line in text.lines() {
-            if let Some(rest) = line.strip_prefix(DEFAULTS_COMMENT) {
+            if let Some(rest) = line.strip_prefix(DEFAULTS_COMMENT)
+                && rest.chars().next().is_none_or(char::is_whitespace)
+            {
                 defaults += &" ".repeat(DEFAULTS_COMMENT.len());
                 line = rest;
                 is_inside = true;

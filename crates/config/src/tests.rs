@@ -516,6 +516,7 @@ node_name = "default"
 datacenter = "ignored"
 */
 #/* curule:default datacenter = "ignored" */
+/* curule:defaults are explained in the manual. */
 "#;
     let text = text.replace('\n', "\r\n");
     let wide = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
