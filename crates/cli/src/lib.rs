@@ -160,6 +160,8 @@ pub struct Program {
     pub name: String,
     pub version: Version,
     pub validate: Validate,
+    /// Returns the `data_dir` of a configuration, which may be incomplete.
+    pub read_data_dir: fn(&ToValidate) -> Result<String, String>,
     pub read_services: ReadServices,
     /// Replaces the address templates in a text.
     pub expand_address: fn(&str) -> Result<String, String>,

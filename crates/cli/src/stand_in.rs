@@ -212,6 +212,7 @@ pub(crate) fn program() -> Program {
             "good" => Ok(vec!["take care".to_owned()]),
             other => Err(format!("{other} is bad")),
         }),
+        read_data_dir: |what| Err(format!("{} has none", what.paths[0])),
         expand_address: |text| Ok(text.to_owned()),
         read_services: Box::new(|paths| {
             let bodies = paths.iter().map(|path| serde_json::json!({ "Name": path, "Port": 80 })).collect();

@@ -8,6 +8,11 @@ use crate::{Command, Exit, Invocation, ToValidate};
 
 const FLAGS: &[Flag] = &[
     Flag::new("config-format", Kind::Text, "Read every file as this format, whatever its extension: 'hcl' or 'json'."),
+    Flag::new(
+        "print-data-dir",
+        Kind::Bool,
+        "Only print the data_dir that is in effect, or fail if no file sets it. The configuration may be incomplete.",
+    ),
     Flag::new("quiet", Kind::Bool, "Print nothing when the configuration is valid."),
 ];
 
@@ -34,8 +39,14 @@ fn run(invocation: &mut Invocation<'_>) -> Exit {
         // Compat: Consul leaves this quote open.
         return Err("-config-format must be either 'hcl' or 'json".into());
     }
-    let warnings =
-        (invocation.program.validate)(&what).map_err(|reason| format!("Config validation failed: {reason}"))?;
+
+    let failed = |reason| format!("Config validation failed: {reason}");
+    if invocation.parsed.bool("print-data-dir") {
+        invocation.io.say((invocation.program.read_data_dir)(&what).map_err(failed)?);
+        return Ok(0);
+    }
+
+    let warnings = (invocation.program.validate)(&what).map_err(failed)?;
     if !invocation.parsed.bool("quiet") {
         for warning in warnings {
             invocation.io.complain(warning);

@@ -177,14 +177,26 @@ fn status(written: &str) -> String {
 
 /// `validate`: warnings, or the reason why the configuration is invalid.
 pub(crate) fn validate(asked: &ToValidate) -> Result<Vec<String>, String> {
-    let flags = Flags {
+    let mut loaded = checked(config::load_here(flags_of(asked)).map_err(|error| error.to_string())?)?;
+    loaded.warnings.extend(files::faults(&loaded.runtime));
+    Ok(loaded.warnings)
+}
+
+/// `validate -print-data-dir`: merges the files, but does not check whether an agent would start with them.
+pub(crate) fn read_data_dir(asked: &ToValidate) -> Result<String, String> {
+    let sources = Sources::read(flags_of(asked)).map_err(|error| error.to_string())?;
+    let (merged, _) = sources.merge().map_err(|error| error.to_string())?;
+
+    let data_dir = merged.text("data_dir").filter(|dir| !dir.is_empty()).ok_or("no file sets data_dir")?;
+    Ok(data_dir.to_owned())
+}
+
+fn flags_of(asked: &ToValidate) -> Flags {
+    Flags {
         config_paths: asked.paths.clone(),
         config_format: Some(asked.format.clone()).filter(|format| !format.is_empty()),
         ..Flags::default()
-    };
-    let mut loaded = checked(config::load_here(flags).map_err(|error| error.to_string())?)?;
-    loaded.warnings.extend(files::faults(&loaded.runtime));
-    Ok(loaded.warnings)
+    }
 }
 
 /// `services register FILE`: the service definitions of files, as bodies of the agent API.

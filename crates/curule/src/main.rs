@@ -109,6 +109,7 @@ fn run() -> u8 {
             ..Version::default()
         },
         validate: Box::new(definitions::validate),
+        read_data_dir: definitions::read_data_dir,
         read_services: Box::new(definitions::read_services),
         expand_address: |text| config::host::Host::of_this_process().expand(text),
         itself: programs::BINDING_BINARY,
