@@ -11,7 +11,7 @@ const FLAGS: &[Flag] = &[
     Flag::new(
         "print-data-dir",
         Kind::Bool,
-        "Only print the data_dir that is in effect, or fail if no file sets it. The configuration may be incomplete.",
+        "Only print the data_dir that the files set, or fail if there is none. The configuration may be incomplete.",
     ),
     Flag::new("quiet", Kind::Bool, "Print nothing when the configuration is valid."),
 ];

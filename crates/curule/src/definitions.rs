@@ -187,7 +187,7 @@ pub(crate) fn read_data_dir(asked: &ToValidate) -> Result<String, String> {
     let sources = Sources::read(flags_of(asked)).map_err(|error| error.to_string())?;
     let (merged, _) = sources.merge().map_err(|error| error.to_string())?;
 
-    let data_dir = merged.text("data_dir").filter(|dir| !dir.is_empty()).ok_or("no file sets data_dir")?;
+    let data_dir = merged.text("data_dir").filter(|dir| !dir.is_empty()).ok_or("data_dir is missing or empty")?;
     Ok(data_dir.to_owned())
 }
 
