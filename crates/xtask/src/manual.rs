@@ -87,7 +87,7 @@ pub(crate) fn run_page(path: &Path, programs: &Path) -> Result<()> {
 
 /// Lints the shell scripts of the packages and of these tests.
 fn lint() -> Job {
-    let lint = shell("shellcheck packaging/debian/[dopu]* packaging/image/* tests/manual/*.sh tests/harness/unit/*.sh");
+    let lint = shell("shellcheck packaging/debian/[dopr]* packaging/image/* tests/manual/*.sh tests/harness/unit/*.sh");
     let installed = debian_packages(&["shellcheck:shellcheck"], "it lints the shell scripts");
     Job::commands("lints of shell scripts", [lint]).needing(&installed)
 }
