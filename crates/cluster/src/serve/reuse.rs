@@ -225,8 +225,9 @@ impl<'a> Batch<'a> {
             if self.lacks(read, &digest) {
                 let held = read.held.0.as_chunks().0;
                 let patch = versions.patch(&held[..held.len().min(BASES_MAX)]);
-                match patch.filter(|patch| self.request.wants_large || patch.bytes() <= SMALL_PATCH_BYTES_MAX) {
-                    None => self.add_pieces(&digest, versions.bytes(), |known| versions.pieces(known)),
+                let sends_large = self.sends_large(read, *index);
+                match patch.filter(|patch| sends_large || patch.bytes() <= SMALL_PATCH_BYTES_MAX) {
+                    None => self.add_pieces(&digest, versions.bytes(), sends_large, |known| versions.pieces(known)),
                     Some(patch) => {
                         self.work_bytes += patch.bytes();
                         self.reply.bodies.push(Body {
@@ -245,7 +246,8 @@ impl<'a> Batch<'a> {
     fn name(&mut self, read: &Read, encoded: &Encoded, mode: ReadMode) -> ReadResult {
         let chunked = encoded.body.derived(Chunked::split);
         if self.lacks(read, &chunked.digest) {
-            self.add_pieces(&chunked.digest, chunked.bytes.len(), |known| chunked.pieces(known));
+            let sends_large = self.sends_large(read, encoded.index);
+            self.add_pieces(&chunked.digest, chunked.bytes.len(), sends_large, |known| chunked.pieces(known));
         }
         self.result(&chunked.digest, self.call.server().meta_of(encoded, mode))
     }
@@ -255,8 +257,23 @@ impl<'a> Batch<'a> {
         !read.held.0.as_chunks().0.contains(digest) && !self.reply.bodies.iter().any(|body| *body.digest.0 == *digest)
     }
 
-    fn add_pieces(&mut self, digest: &Digest, bytes: usize, pieces: impl FnOnce(&Positions<'_>) -> Vec<Piece>) {
-        if self.request.wants_large || bytes <= SMALL_BYTES_MAX {
+    /// Whether a large response goes into this reply. Otherwise the agent fetches it with a new read.
+    ///
+    /// That read may need the primary datacenter for its token. After a timeout, `acl.down_policy` would then give the
+    /// caller other data under the same index.
+    fn sends_large(&self, read: &Read, index: Index) -> bool {
+        self.request.wants_large
+            || index.0 == self.request.min_query_index && self.call.server().is_remote_token(&read.token)
+    }
+
+    fn add_pieces(
+        &mut self,
+        digest: &Digest,
+        bytes: usize,
+        sends_large: bool,
+        pieces: impl FnOnce(&Positions<'_>) -> Vec<Piece>,
+    ) {
+        if sends_large || bytes <= SMALL_BYTES_MAX {
             self.work_bytes += bytes + self.request.chunks.0.len();
             let pieces = pieces(&Positions::of(&self.request.chunks.0));
             self.reply.bodies.push(Body { digest: Octets::copied(digest), pieces, patch: None });

@@ -187,8 +187,15 @@ fn a_blocking_query_that_times_out_keeps_its_data_while_the_primary_is_down() {
     let queries = || metric(second, "consul_rpc_query");
 
     std::thread::scope(|scope| {
-        let watchers = [(second, "/v1/kv/a"), (&client, "/v1/health/service/web")].map(|(agent, path)| {
-            let before = get(agent, path);
+        // The client agent holds only a response that it has fetched before.
+        let watchers = [
+            (second, second, "/v1/kv/a"),
+            (&client, &client, "/v1/health/service/web"),
+            (second, &client, "/v1/health/service/WEB"),
+            (second, &client, "/v1/catalog/service/web"),
+        ];
+        let watchers = watchers.map(|(first_asked, agent, path)| {
+            let before = get(first_asked, path);
             let blocking = format!("{path}?index={}&wait=4s", before.index());
             let queries_before = queries();
 
