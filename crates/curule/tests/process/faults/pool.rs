@@ -93,9 +93,8 @@ fn events_reach_all_members_once() {
 #[test]
 fn the_agent_exits_when_join_attempts_are_exhausted() {
     let home = Home::dev().config(r#"retry_max = 1 retry_interval = "50ms""#).flag("-retry-join=127.0.0.1:1");
-    let mut agent = home.start();
-    assert_eq!(agent.wait(), 1);
-    assert!(home.log().contains("max join retry exhausted"), "{}", home.log());
+    let said = home.refused();
+    assert!(said.contains("max join retry exhausted"), "{said}");
 }
 
 #[test]
