@@ -8,7 +8,7 @@
 //! 4. An agent that has had several servers waits for them, before it uses an empty one that leads alone.
 //! 5. A starting agent waits for its history too. Another one of its cluster may be a copy, or have old data.
 //! 6. It uses moved servers too, until one with the old ID names a leader. It takes the new ID once only a minority is live
-//!    with the old one.
+//!    with the old one, or once only moved servers name a leader. Its writes then go to them, so it must not return.
 //!
 //! Not here: the same check on a new connection, before gossip can tell (`strays.rs`).
 
@@ -110,6 +110,8 @@ pub(super) struct Selector {
     starting_until: Option<Duration>,
     /// The addresses in use where nothing answers, or a server of another history. Gossip still lists them as live.
     stopped: BTreeSet<SocketAddr>,
+    /// Whether the last reply of each server in use has named a leader.
+    names_leader: BTreeMap<SocketAddr, bool>,
     /// Another history that has answered. Gossip alone may list servers that are dead.
     rival: Option<u64>,
     /// When the operator has ordered a join. A pong with a leader ends that.
@@ -151,7 +153,12 @@ impl Selector {
 
     pub(super) fn take_reply(&mut self, server: SocketAddr, reply: Reply, now: Duration) {
         let Selection { pin, servers, is_divided: true, .. } = &self.selection else { return };
-        if !servers.iter().any(|used| used.address == server && used.history == pin.history) {
+        let Some(used) = servers.iter().find(|used| used.address == server) else { return };
+
+        if !matches!(reply, Reply::Forward { .. } | Reply::NewConnection { .. }) {
+            self.names_leader.insert(server, matches!(reply, Reply::Pong { leader: Some(_) }));
+        }
+        if used.history != pin.history {
             return;
         }
 
@@ -203,8 +210,7 @@ impl Selector {
 
         let is_divided = histories.len() > 1;
         if pin.history != self.selection.pin.history || !is_divided {
-            self.stopped.clear();
-            self.rival = None;
+            self.forget_replies();
         }
         if pin.history != self.selection.pin.history {
             self.saved.take_if(|(history, _)| Some(*history) == abandoned);
@@ -226,17 +232,27 @@ impl Selector {
     /// Rule 6. A server that is down keeps the old ID in gossip.
     fn follow_move(&mut self) {
         let Some(own) = self.selection.pin.history else { return };
-        let live = self.candidates.iter().filter(|server| server.is_live).filter_map(|server| server.history);
-        let staying = live.clone().filter(|history| *history == own).count();
-        let later = live.filter(|history| succeeds(*history, own)).max_by_key(|history| self.size_of(*history));
+        let live = || self.candidates.iter().filter(|server| server.is_live);
+        let later = live().filter_map(|server| server.history).filter(|history| succeeds(*history, own));
+        let Some(later) = later.max_by_key(|history| self.size_of(*history)) else { return };
 
-        let is_minority = |later: &u64| 2 * staying < self.size_of(own) + self.size_of(*later);
-        if let Some(later) = later.filter(|later| !self.has_chosen() && is_minority(later)) {
+        let live_with = |history| live().filter(move |server| server.history == Some(history));
+        let names_leader = |server: &Candidate| self.names_leader.get(&server.address).copied();
+        let is_minority = 2 * live_with(own).count() < self.size_of(own) + self.size_of(later);
+        let only_moved_serve = live_with(own).all(|server| names_leader(server) == Some(false))
+            && live_with(later).any(|server| names_leader(server) == Some(true));
+
+        if !self.has_chosen() && (is_minority || only_moved_serve) {
             self.selection.pin.history = Some(later);
             self.saved = None;
-            self.stopped.clear();
-            self.rival = None;
+            self.forget_replies();
         }
+    }
+
+    fn forget_replies(&mut self) {
+        self.stopped.clear();
+        self.names_leader.clear();
+        self.rival = None;
     }
 
     /// The waits of rules 3 and 5. Returns whether it has removed a server.

@@ -40,11 +40,13 @@ fn side_by_side(net: &Net, originals: Vec<Server>, clients: &[&Agent]) -> [Vec<S
         copies.iter().all(is_listed)
     });
 
-    wait_until("client agents follow", || clients.iter().all(|client| has(client, "copies")));
+    // A client agent that still lists an original would meet it, and later wait five minutes for stopped copies.
+    let follows = |client: &&Agent| has(client, "copies") && copies.iter().all(|it| lists_server_at(client, &it.node));
+    wait_within(2 * WAIT_TIMEOUT, "client agents follow", || clients.iter().all(follows));
 
     let originals: Vec<Server> = originals.into_iter().map(start).collect();
     wait_until("the originals serve", || writes(&originals[0].process, "originals"));
-    assert_ne!(history_of(&originals[0]), history_of(&copies[0]));
+    assert_ne!(history_of(&originals[0].process), history_of(&copies[0].process));
     [originals, copies]
 }
 
@@ -59,8 +61,8 @@ fn restarted(servers: Vec<Server>) -> Vec<Server> {
     servers
 }
 
-fn history_of(server: &Server) -> Value {
-    this(&server.process)["Member"]["Tags"]["curule_side"].take()
+fn history_of(agent: &Agent) -> Value {
+    this(agent)["Member"]["Tags"]["curule_side"].take()
 }
 
 fn lists_server_at(client: &Agent, node: &Node) -> bool {
@@ -91,6 +93,37 @@ fn the_returned_original_of_a_sole_voter_is_reported_and_takes_no_client_agent()
 
         drop(originals);
         await_end(&copies[0].process, DIFFER);
+    });
+}
+
+#[test]
+fn a_client_agent_stays_with_a_copy_although_gossip_never_gave_up_the_original() {
+    in_own_network(|net| {
+        let nodes = [1, 4, 9].map(|number| net.node(number));
+        let home = |at: usize, name, join: usize| {
+            home_on(&nodes[at], name, &[&nodes[join]]).config("gossip_lan { suspicion_mult = 10000 }")
+        };
+
+        let original_home = home(0, "s0", 0).flag("-server").flag("-bootstrap-expect=1");
+        let original = original_home.start();
+        let client_home = home(2, "c1", 0);
+        let client = client_home.start_alone();
+        wait_until("the original serves", || writes(&client, "both"));
+        let old = history_of(&original);
+        original.crash();
+
+        // With another name, gossip lists both.
+        let copy_home = home(1, "s1", 2).flag("-server");
+        copy(&original_home.data_dir().join("."), &copy_home.data_dir());
+        let moved = copy_home.start_alone();
+        wait_until("the copy serves", || writes(&client, "copies"));
+        wait_until("it has the new ID", || history_of(&moved) != old && history_of(&client) == history_of(&moved));
+        assert!(lists_server_at(&client, &nodes[0]));
+
+        let original = original_home.start();
+        wait_until("the original serves again", || writes(&original, "originals"));
+        await_cause(&moved, "", DIFFER, "have the same node ID");
+        assert!(writes(&client, "later") && has(&moved, "later") && has(&client, "copies"));
     });
 }
 
@@ -133,8 +166,7 @@ fn a_client_agent_returns_to_the_originals_once_the_copies_have_stopped() {
         wait_until("the disks name the client", || originals.iter().all(names_client));
 
         let [originals, copies] = side_by_side(net, originals, &[&client]);
-        let history = || this(&client)["Member"]["Tags"]["curule_side"].take();
-        wait_until("it has the new ID", || history() == history_of(&copies[0]));
+        wait_until("it has the new ID", || history_of(&client) == history_of(&copies[0].process));
         assert!(has(&client, "copies"));
         drop(copies);
 

@@ -276,3 +276,26 @@ fn a_moved_server_with_a_new_name_is_used_unless_its_original_serves() {
     assert_eq!(agent.hears("B", Reply::Pong { leader: Some(address("B")) }), "AB");
     assert_eq!(agent.hears("A", Reply::Pong { leader: Some(address("A")) }), "A");
 }
+
+#[test]
+fn it_takes_the_id_of_a_move_once_only_moved_servers_name_a_leader() {
+    // Gossip lists the old addresses of B and C as long as it only suspects them.
+    let pool = "A:1:5000 B:1:5 C:1:5";
+    let divided = || follows(&[("A:1:5 B:1:5 C:1:5", "ABC"), (pool, "ABC")]);
+    let leaderless = Reply::Pong { leader: None };
+
+    for reply in [Reply::PingRefused, Reply::Port { is_open: false }, Reply::Port { is_open: true }, leaderless] {
+        let mut agent = divided();
+        assert_eq!(agent.hears("A", leads()), "ABC");
+        assert_eq!(agent.hears("A", Reply::Forward { has_answer: true }), "ABC");
+        assert_eq!(agent.hears("B", reply), "ABC");
+        assert_eq!(agent.hears("C", reply), "A");
+        assert_eq!(agent.hears("B", leads()), "A", "the originals have returned");
+    }
+
+    let mut rolled_back = divided();
+    for (server, reply) in [("A", Reply::PingRefused), ("B", leaderless), ("C", leaderless)] {
+        assert_eq!(rolled_back.hears(server, reply), "ABC");
+    }
+    assert_eq!(rolled_back.hears("B", leads()), "BC");
+}
