@@ -101,6 +101,9 @@ class Instance(ABC):
     def is_registered(self) -> bool:
         return self.id in self.agent.get("/v1/agent/services")
 
+    def is_passing(self) -> bool:
+        return bool(self.agent.get("/v1/agent/checks")[f"service:{self.id}"]["Status"] == "passing")
+
 
 class Nginx(Instance):
     def launch(self) -> Process:

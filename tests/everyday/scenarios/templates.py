@@ -8,7 +8,7 @@ from counts import Count, Counts
 from instances import SHORT_RESTART_MAX, Nginx, start_nginx
 from rhythm import Rhythm, align
 from rig.site import Site
-from rig.waiting import Repeating, now, wait_for
+from rig.waiting import Repeating, happens, now, wait_for
 from scenarios.scenario import Scenario
 from timeline import Timeline
 from watches import Watch
@@ -20,6 +20,8 @@ ROUND_SECONDS = 8
 # A program restarts when the list changes, when its peers stop, and when they return.
 # The agent reports a crash within 1.3 s, so it also reports a peer's restart of 3 s.
 RESTARTS_FOR_A_CHANGE = 3
+# How long a restarted program waits for its check. A port that closes within 2 s of reopening flaps.
+CHECK_WAIT = 1.5
 
 
 class Peer:
@@ -39,6 +41,9 @@ class Peer:
         if latest != self._configured:
             self._configured = latest
             self.restarts.append(self._instance.restart(self._restart_seconds))
+
+            # The agent polls ports. Whether it sees one that closes again at once would depend on chance.
+            happens(self._instance.is_passing, CHECK_WAIT, pause=0.03)
 
 
 @dataclass
