@@ -73,6 +73,13 @@ impl Deref for LocalServer {
     }
 }
 
+/// What the caller of a blocking query had when the query began.
+pub(crate) struct BeforeWait {
+    may: Arc<dyn Authorizer>,
+    /// The index of its result. An index that is not applied yet does not count, because a later write could get it.
+    held: Option<Index>,
+}
+
 impl LocalServer {
     pub(crate) fn new(
         server: Server,
@@ -242,11 +249,13 @@ impl LocalServer {
     ) -> impl Future<Output = Result<CacheableResult, Error>> + Send + use<'a> {
         let timer = self.time_call(Some(query.spec()), Some(options));
         let is_remote = |token| !options.blocks().is_zero() && self.is_remote_token(token);
-        let remote = may.secret().is_some_and(is_remote).then(|| Arc::clone(may));
+        let remote = may.secret().is_some_and(is_remote).then(|| self.before_wait(may, options));
 
         self.parts.server.read_shared(query, options, may, key).then(move |result| {
             match (result.inspect(|_| timer.succeeded()), remote) {
-                (Ok(result), Some(may)) => self.reauthorize(result, query, options, may, key).boxed().left_future(),
+                (Ok(result), Some(earlier)) => {
+                    self.reauthorize(result, query, options, earlier, key).boxed().left_future()
+                }
                 (result, _) => ready(result.map_err(Error::from)).right_future(),
             }
         })
@@ -258,29 +267,33 @@ impl LocalServer {
         result: CacheableResult,
         query: &dyn AnyRpcQuery,
         options: &ReadOptions,
-        earlier: Arc<dyn Authorizer>,
+        earlier: BeforeWait,
         key: Option<&str>,
     ) -> Result<CacheableResult, Error> {
-        let may = self.permissions_after_wait(&earlier, options, result.index()).await?;
+        let may = self.permissions_after_wait(&earlier, result.index()).await?;
 
         let rules = |may: &dyn Authorizer| may.compiled_rules().map(|rules| rules.digest());
-        if Arc::ptr_eq(&may, &earlier) || rules(&*may).is_some() && rules(&*may) == rules(&*earlier) {
+        if Arc::ptr_eq(&may, &earlier.may) || rules(&*may).is_some() && rules(&*may) == rules(&*earlier.may) {
             return Ok(result);
         }
         Ok(self.parts.server.read_shared(query, &options.at_once(), &may, key).await?)
+    }
+
+    pub(crate) fn before_wait(&self, may: &Arc<dyn Authorizer>, options: &ReadOptions) -> BeforeWait {
+        let held = Some(options.min_index).filter(|index| *index <= self.state().applied());
+        BeforeWait { may: Arc::clone(may), held }
     }
 
     /// Resolves the token of a query that has waited. The primary datacenter is not asked for a result that the caller
     /// has already.
     pub(crate) async fn permissions_after_wait(
         &self,
-        earlier: &Arc<dyn Authorizer>,
-        options: &ReadOptions,
+        earlier: &BeforeWait,
         index: Index,
     ) -> Result<Arc<dyn Authorizer>, Error> {
-        match earlier.secret().filter(|token| index != options.min_index || !self.is_remote_token(token)) {
+        match earlier.may.secret().filter(|token| earlier.held != Some(index) || !self.is_remote_token(token)) {
             Some(token) => self.resolve(token).await,
-            None => Ok(Arc::clone(earlier)),
+            None => Ok(Arc::clone(&earlier.may)),
         }
     }
 

@@ -211,11 +211,12 @@ impl<'a> Batch<'a> {
     ) -> Result<Option<ReadResult>, Error> {
         let Features { server, views, .. } = &*self.call.features;
         let timer = server.time_call(Some(&HealthServiceNodes::SPEC), Some(options));
+        let earlier = (!options.min_index.is_zero()).then(|| server.before_wait(may, options));
         let index = Server::read_shared(server, &query, options, may, None).await?.index();
         timer.succeeded();
 
-        if !options.min_index.is_zero() {
-            *may = server.permissions_after_wait(may, options, index).await?;
+        if let Some(earlier) = &earlier {
+            *may = server.permissions_after_wait(earlier, index).await?;
         }
 
         Ok(views.read(server, &query, &read.args.0, &**may, |View { versions, index, work_bytes, .. }| {

@@ -165,6 +165,51 @@ fn a_blocking_query_looks_its_token_up_again_before_it_answers() {
     assert_eq!([0, 1, 3].map(|at| answers[at].text()), ["2", "ACL not found", "ACL not found"]);
 }
 
+#[test]
+fn a_blocking_query_with_a_future_index_gets_no_change_after_its_token_is_deleted() {
+    let (_home1, first) = independent("dc1", "a1");
+    let (_home2, second) = follower("dc2", "b1", "");
+    federate(&second, &first);
+
+    put(&first, ROOT, "/v1/acl/policy", &policy("app"));
+    let tokens = [(); 12].map(|()| put(&first, ROOT, "/v1/acl/token", &token("app", false)).1);
+    let field = |token: &Value, name: &str| token[name].as_str().expect("it has one").to_owned();
+    let get = |query: &str, token: &str| {
+        second.get(format!("/v1/kv/app/x?raw{query}")).header("X-Consul-Token", token).send()
+    };
+    let queries = || metric(&second, "consul_rpc_query");
+
+    wait_until("the key is written", || put(&second, ROOT, "/v1/kv/app/x", &json!(1)).0 == 200);
+    wait_until("the policy has arrived", || may(&second, &field(&tokens[0], "SecretID"), "/v1/kv/app/x"));
+    let before = get("", ROOT).index();
+    let future = before + 1..=before + tokens.len() as u64;
+
+    // One query has the index of the next write. That write does not end it, so it times out.
+    std::thread::scope(|scope| {
+        let watch = |(index, token)| {
+            let queries_before = queries();
+            let watcher = scope.spawn(move || get(&format!("&index={index}&wait=5s"), &field(token, "SecretID")));
+            wait_until("the server runs the query", || queries() > queries_before);
+            watcher
+        };
+        let watchers: Vec<_> = future.clone().zip(&tokens).map(watch).collect();
+
+        for token in &tokens {
+            let path = format!("/v1/acl/token/{}", field(token, "AccessorID"));
+            first.delete(path).header("X-Consul-Token", ROOT).status(200);
+        }
+
+        // `token_ttl` passes, and no other request uses these tokens.
+        std::thread::sleep(Duration::from_millis(1500));
+        assert_eq!(put(&second, ROOT, "/v1/kv/app/x", &json!(2)).0, 200);
+        assert!(future.contains(&get("", ROOT).index()));
+
+        for watcher in watchers {
+            assert_ne!(watcher.join().expect("it was answered").text(), "2");
+        }
+    });
+}
+
 /// With the same index, a watcher would take less data for the truth, and miss its return.
 #[test]
 fn a_blocking_query_that_times_out_keeps_its_data_while_the_primary_is_down() {
