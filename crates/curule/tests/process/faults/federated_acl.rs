@@ -50,6 +50,10 @@ pub(crate) fn replication(agent: &Agent) -> Value {
     agent.get("/v1/acl/replication").header("X-Consul-Token", ROOT).json()
 }
 
+fn field(value: &Value, name: &str) -> String {
+    value[name].as_str().expect("it has one").to_owned()
+}
+
 fn policy(name: &str) -> Value {
     json!({ "Name": name, "Rules": format!("key_prefix \"{name}/\" {{ policy = \"write\" }}") })
 }
@@ -135,7 +139,6 @@ fn a_blocking_query_looks_its_token_up_again_before_it_answers() {
         let (_, token) = put(&first, ROOT, "/v1/acl/token", &token(name, false));
         (format!("/v1/kv/{name}/x"), token, policy)
     });
-    let field = |value: &Value, name: &str| value[name].as_str().expect("it has one").to_owned();
     let get = |path: &str, token: &Value| second.get(path).header("X-Consul-Token", &field(token, "SecretID")).send();
 
     let answers = std::thread::scope(|scope| {
@@ -173,7 +176,6 @@ fn a_blocking_query_with_a_future_index_gets_no_change_after_its_token_is_delete
 
     put(&first, ROOT, "/v1/acl/policy", &policy("app"));
     let tokens = [(); 12].map(|()| put(&first, ROOT, "/v1/acl/token", &token("app", false)).1);
-    let field = |token: &Value, name: &str| token[name].as_str().expect("it has one").to_owned();
     let get = |query: &str, token: &str| {
         second.get(format!("/v1/kv/app/x?raw{query}")).header("X-Consul-Token", token).send()
     };
@@ -184,7 +186,7 @@ fn a_blocking_query_with_a_future_index_gets_no_change_after_its_token_is_delete
     let before = get("", ROOT).index();
     let future = before + 1..=before + tokens.len() as u64;
 
-    // One query has the index of the next write. That write does not end it, so it times out.
+    // One query names exactly the index that the next write gets. The server answers that query only at its timeout.
     std::thread::scope(|scope| {
         let watch = |(index, token)| {
             let queries_before = queries();
