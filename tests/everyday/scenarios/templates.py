@@ -20,7 +20,7 @@ ROUND_SECONDS = 8
 # A program restarts when the list changes, when its peers stop, and when they return.
 # The agent reports a crash within 1.3 s, so it also reports a peer's restart of 3 s.
 RESTARTS_FOR_A_CHANGE = 3
-# How long a restarted program waits for its check. A port that closes within 2 s of reopening flaps.
+# How long a restarted program waits for its check. It must stay below 2 s, so that the next restart counts as flapping.
 CHECK_WAIT = 1.5
 
 
@@ -42,7 +42,7 @@ class Peer:
             self._configured = latest
             self.restarts.append(self._instance.restart(self._restart_seconds))
 
-            # The agent polls ports. Whether it sees one that closes again at once would depend on chance.
+            # The agent polls ports. If the program restarted again at once, the agent could miss its open port.
             happens(self._instance.is_passing, CHECK_WAIT, pause=0.03)
 
 

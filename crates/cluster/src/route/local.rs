@@ -76,7 +76,7 @@ impl Deref for LocalServer {
 /// What the caller of a blocking query had when the query began.
 pub(crate) struct BeforeWait {
     may: Arc<dyn Authorizer>,
-    /// The index of its result. An index that is not applied yet does not count, because a later write could get it.
+    /// The index of the caller's last result. `None` if the server had not applied that index: a later write could get it.
     held: Option<Index>,
 }
 
