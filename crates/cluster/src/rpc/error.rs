@@ -151,8 +151,20 @@ const BY_END: [(&str, Kind); 6] = [
     (UNKNOWN_TOKEN, |text| state::Error::from(Denied::unknown_token_as(text)).into()),
 ];
 
-/// What a forwarding server says if it got no response.
-const NO_RESPONSE: [&str; 3] = ["EOF", "i/o deadline reached", ABANDONED];
+/// What a forwarding server says if it got no response: the errors of Go's readers, and those of a yamux session.
+const NO_RESPONSE: [&str; 9] = [
+    "EOF",
+    "unexpected EOF",
+    "connection reset",
+    "connection write timeout",
+    "i/o deadline reached",
+    "keepalive timeout",
+    "session shutdown",
+    "stream closed",
+    ABANDONED,
+];
+/// How it begins if its socket has failed. Addresses and the cause follow.
+const SOCKET_FAILED: [&str; 3] = ["read tcp ", "write tcp ", "tls: use of closed connection"];
 /// How a follower of Consul begins its error if it cannot call its leader.
 const NOT_FORWARDED: [&str; 2] = ["rpc error getting client: ", "Raft leader not found in server lookup mapping"];
 const ABANDONED: &str = "the server has stopped responding or is no longer the leader";
@@ -165,7 +177,7 @@ impl Error {
         if let Some((error, _)) = FIXED.into_iter().find(|(_, fixed)| *fixed == text) {
             return error;
         }
-        if NO_RESPONSE.contains(&text) {
+        if NO_RESPONSE.contains(&text) || SOCKET_FAILED.iter().any(|start| text.starts_with(start)) {
             return Error::Interrupted(format!("{FORWARDED}{text}"));
         }
         let by_start = BY_START.into_iter().find(|(start, _)| text.starts_with(start));

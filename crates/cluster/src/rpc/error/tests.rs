@@ -66,12 +66,34 @@ fn the_errors_of_a_server_have_the_same_text_here() {
 }
 
 #[test]
+fn a_broken_connection_of_a_forwarding_server_is_an_interruption() {
+    for cause in [
+        "EOF",
+        "unexpected EOF",
+        "write tcp 10.0.0.2:41234->10.0.0.1:8300: write: connection reset by peer",
+        "write tcp 10.0.0.2:41234->10.0.0.1:8300: write: broken pipe",
+        "read tcp [::1]:41234->[::1]:8300: read: connection timed out",
+        "tls: use of closed connection",
+        "i/o deadline reached",
+        "session shutdown",
+        "stream closed",
+        "connection reset",
+        "connection write timeout",
+        "keepalive timeout",
+    ] {
+        let text = format!("rpc error making call: {cause}");
+        assert_eq!(Error::from_text(&text), Error::Interrupted(text.clone()));
+    }
+}
+
+#[test]
 fn names_in_a_text_do_not_change_its_kind() {
     for text in [
         r#"Unknown service "Permission denied" for check"#,
         r#"Unknown service "a: ACL not found: b" for check"#,
         "Missing node No cluster leader",
         "failed inserting node: No cluster leader",
+        "failed to sign the certificate: read tcp 10.0.0.1:41234->10.0.0.9:8200: read: connection reset by peer",
     ] {
         assert_eq!(Error::from_text(text), Error::Other(text.to_owned()));
     }
