@@ -87,6 +87,8 @@ struct Shared {
     pools: OnceLock<Arc<Pools>>,
     /// Notified when a member joins, leaves or changes.
     servers_changed: Notify,
+    /// Notified when a member of either pool changes, or a server of another datacenter has stopped or returned.
+    datacenters_changed: Notify,
     /// Notified when a server comes up, or the leader has restored an archive.
     server_up: Notify,
     /// Notified when this agent joins the LAN pool through an explicit address.
@@ -140,6 +142,7 @@ impl Agent {
             membership: OnceLock::new(),
             pools: OnceLock::new(),
             servers_changed: Notify::new(),
+            datacenters_changed: Notify::new(),
             server_up: Notify::new(),
             joined: Notify::new(),
             exhausted: Notify::new(),

@@ -255,6 +255,7 @@ impl Agent {
         let flood = Arc::new(Notify::new());
         tokio::spawn(self.clone().handle_pool_events(events, Arc::clone(&flood)));
         tokio::spawn(self.clone().keep_flooding(flood));
+        tokio::spawn(self.clone().keep_datacenters_current());
         tokio::spawn(self.clone().report_coordinates());
         // The addresses behind mesh gateways belong to other networks.
         if settings.wan.as_ref().is_some_and(|wan| wan.gateways.is_none()) {
@@ -584,10 +585,11 @@ impl Agent {
                 told = events.recv() => match told {
                     Some(PoolEvent::Members(PoolKind::Lan)) => {
                         self.shared.servers_changed.notify_one();
+                        self.shared.datacenters_changed.notify_one();
                         flood.notify_one();
                         self.announce_if_joined();
                     }
-                    Some(PoolEvent::Members(PoolKind::Wan)) => self.follow_datacenters().await,
+                    Some(PoolEvent::Members(PoolKind::Wan)) => self.shared.datacenters_changed.notify_one(),
                     Some(PoolEvent::User(event)) => self.take_user_event(&event),
                     None => return,
                 },
@@ -605,8 +607,6 @@ impl Agent {
                 () = tokio::time::sleep(pause) => {}
                 () = self.stopped() => return,
             }
-            // Distances can change without a member event.
-            self.follow_datacenters().await;
             if self.may_join_wan().now_or_never().is_none() {
                 continue;
             }

@@ -4,6 +4,7 @@ mod distance;
 mod sides;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use cluster::route::router::KnownServer;
 use cluster::rpc::LIST_DATACENTERS;
@@ -31,9 +32,25 @@ pub struct DatacenterMap {
     pub coordinates: Vec<Coordinate>,
 }
 
+/// Distances can change without a member event.
+const SORT_INTERVAL: Duration = Duration::from_secs(30);
+
 impl Agent {
+    /// Keeps the server's list of datacenters current until the agent stops. Only this task writes that list, because
+    /// a second writer could replace it with an older one.
+    pub(super) async fn keep_datacenters_current(self) {
+        loop {
+            tokio::select! {
+                () = self.shared.datacenters_changed.notified() => {}
+                () = tokio::time::sleep(SORT_INTERVAL) => {}
+                () = self.stopped() => return,
+            }
+            self.follow_datacenters().await;
+        }
+    }
+
     /// Tells the server which servers other datacenters have, and which datacenters are near.
-    pub(crate) async fn follow_datacenters(&self) {
+    async fn follow_datacenters(&self) {
         let Some(own) = self.cluster().server() else { return };
         let members = self.wan_view().unwrap_or_default();
         let servers = members.iter().filter(|member| member.status != MemberStatus::Left).filter_map(consul::server);

@@ -49,7 +49,7 @@ impl Agent {
 
             if before != stopped {
                 *self.shared.stopped_remote_servers.lock() = stopped;
-                self.follow_datacenters().await;
+                self.shared.datacenters_changed.notify_one();
             }
         }
     }
