@@ -94,8 +94,8 @@ install_server() {
     echo 'server = true  bootstrap_expect = 1  bind_addr = "127.0.0.1"' >/etc/consul.d/server.hcl
 }
 
-# Builds a package `consul` around our binary. Like HashiCorp's, it stops the agent when it is removed, and deletes the
-# user when it is purged.
+# Builds a package `consul` around our binary. Like HashiCorp's, it disables and stops the agent when it is removed,
+# and deletes the user when it is purged.
 build_consul_stand_in() {
     dpkg -x ./curule_*.deb stand-in
     (
@@ -107,7 +107,7 @@ build_consul_stand_in() {
         printf '%s\n' 'Package: consul' 'Version: 1' 'Architecture: all' 'Maintainer: none' 'Description: none' >control
         printf '/etc/consul.d/%s\n' consul.env consul.hcl >conffiles
         printf '#!/bin/sh\n%s\n' 'id consul || useradd -rU -u 543 consul; install -d -o consul /opt/consul' >postinst
-        printf '#!/bin/sh\n%s\n' 'systemctl disable --now consul || true' >prerm
+        printf '#!/bin/sh\n%s\n' 'systemctl --no-reload disable consul; systemctl stop consul || true' >prerm
         printf '#!/bin/sh\n%s\n' "[ \$1 != purge ] || userdel consul" >postrm
         chmod +x p*
     )
