@@ -15,7 +15,7 @@ const CHANGELOG: &str = "usr/share/doc/curule/changelog";
 /// Adds the control files to `root`, and packs it.
 pub(super) fn build(root: &Tree, architecture: &str, libraries: &str, package: &Path) -> Result<()> {
     root.copy("packaging/debian/lintian-overrides", "usr/share/lintian/overrides/curule", FILE)?;
-    for name in ["data-dir", "own-agent", "return-files"] {
+    for name in ["data-dir", "own-agent", "restore-unit", "return-files"] {
         root.copy(format!("packaging/debian/{name}"), &format!("usr/lib/curule/{name}"), PROGRAM)?;
     }
     root.copy("docs/operate/release-notes.md", CHANGELOG, FILE)?;
