@@ -57,7 +57,7 @@ fn the_page_is_current() {
         "# HTTP routes\n\n{GENERATED}\n\nSend a token as `X-Consul-Token`. Lists leave out what it may not read. The last part of a \
          path may contain slashes.\n\n[openapi.json](openapi.json) has the parameters, bodies and responses of keys, \
          transactions, sessions, the agent, the catalog, health,\nprepared queries, events, streaming watches, ACLs and the status. You can \
-         generate a client from it. Other routes work as in [Consul](../consul/compatibility.md).\n\n| route | is or does | permission |\n|---|---|---|\n"
+         generate a client from it. Consul's other routes keep [their formats](../consul/compatibility.md).\n\n| route | is or does | permission |\n|---|---|---|\n"
     );
     for same in operations().chunk_by(|one, other| (one.path, &one.permission) == (other.path, &other.permission)) {
         let (methods, first) = (same.iter().map(|operation| operation.method).collect::<Vec<_>>(), &same[0]);
