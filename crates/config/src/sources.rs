@@ -43,25 +43,25 @@ impl Source {
         }
 
         let mut defaults = String::new();
-        let mut is_inside = false;
-        for mut line in text.lines() {
-            if let Some(rest) = line.strip_prefix(DEFAULTS_COMMENT)
-                && rest.chars().next().is_none_or(char::is_whitespace)
-            {
-                defaults += &" ".repeat(DEFAULTS_COMMENT.len());
-                line = rest;
-                is_inside = true;
-            }
-            if is_inside {
-                let end = line.find("*/");
-                defaults += &line[..end.unwrap_or(line.len())];
-                is_inside = end.is_none();
-            }
-            defaults.push('\n');
+        let mut last_line = 1;
+        for comment in hcl::comments(&text) {
+            let Some(settings) = settings_in(&comment) else { continue };
+
+            // The comment starts a line, so the previous one has ended on an earlier line.
+            defaults += &"\n".repeat(comment.position.line - last_line);
+            defaults += &" ".repeat(DEFAULTS_COMMENT.len());
+            defaults += settings;
+            last_line = comment.position.line + settings.matches('\n').count();
         }
 
         Some(Source { name: self.name.clone(), format: Format::Hcl, text: defaults.into_bytes() })
     }
+}
+
+/// The content of this comment, if it is a [`DEFAULTS_COMMENT`].
+fn settings_in(comment: &hcl::Comment) -> Option<&str> {
+    let settings = comment.text.strip_prefix(DEFAULTS_COMMENT)?.strip_suffix("*/")?;
+    (comment.position.column == 1 && settings.starts_with(char::is_whitespace)).then_some(settings)
 }
 
 impl fmt::Debug for Source {

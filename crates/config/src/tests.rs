@@ -531,6 +531,29 @@ datacenter = "ignored"
 
     let error = merge(vec![source(b"\n\n/* curule:default domain = ? */".into())]).expect_err("refused").to_string();
     assert!(error.starts_with("failed to parse f.hcl: At 3:28:"), "{error}");
+
+    let second = b"/* curule:default\n*/ # a\n\n/* curule:default domain = ? */";
+    let error = merge(vec![source(second.into())]).expect_err("refused").to_string();
+    assert!(error.starts_with("failed to parse f.hcl: At 4:28:"), "{error}");
+}
+
+#[test]
+fn text_that_only_looks_like_a_default_sets_nothing() {
+    let lookalike = "/* curule:default\nnode_name = \"text\"\n*/";
+    for holder in [
+        format!("node_meta {{\ntext = <<EOT\n{lookalike}\nEOT\n}}"),
+        format!("node_meta {{ text = \"${{\n{lookalike}\n}}\" }}"),
+        format!("/* No longer needed:\n{lookalike}"),
+        "node_meta {\ntext = <<EOT\n/* curule:default is not closed\nEOT\n}".to_owned(),
+    ] {
+        for line_end in ["\n", "\r\n", "\r"] {
+            let text = format!("{holder}\n/* curule:default domain = \"real\" */\n").replace('\n', line_end);
+            let files = vec![Source { name: "f.hcl".to_owned(), format: Format::Hcl, text: text.clone().into() }];
+
+            let (merged, _) = Sources { files, ..Sources::default() }.merge().expect(&text);
+            assert_eq!(["node_name", "domain"].map(|key| merged.text(key)), [None, Some("real")], "{text}");
+        }
+    }
 }
 
 #[test]

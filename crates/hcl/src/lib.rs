@@ -11,6 +11,7 @@
 //!
 //! Not here: interpolation (`${…}` stays as written), schemas, and decoding into structs.
 
+mod comments;
 mod decode;
 pub mod json;
 mod literal;
@@ -23,6 +24,7 @@ mod untyped;
 
 use std::fmt;
 
+pub use comments::{Comment, comments};
 pub use decode::decode;
 use quota::Quota;
 pub use tree::{Entry, Kind, Object, Position, Value};

@@ -2,6 +2,7 @@
 //!
 //! Invariants: nesting is bounded by [`MAX_DEPTH`]; an error of the scanner is reported instead of the parser's own.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use crate::quota::{Quota, push};
@@ -17,19 +18,18 @@ pub(crate) enum Repeats {
 }
 
 pub(crate) fn parse(text: &str, repeats: Repeats, quota: Quota) -> Result<Object, Error> {
-    let normalized;
-    let text = if text.contains("\r\n") {
-        normalized = text.replace("\r\n", "\n");
-        &normalized
-    } else {
-        text
-    };
-    let mut parser = Parser { scanner: Scanner::new(text), peeked: None, repeats, quota, depth: 0, malformed: None };
+    let text = with_unix_line_ends(text);
+    let mut parser = Parser { scanner: Scanner::new(&text), peeked: None, repeats, quota, depth: 0, malformed: None };
     let result = parser.entries(Within::Text);
     match parser.scanner.fault() {
         Some(fault) => Err(fault),
         None => result.and_then(|object| parser.malformed.map_or(Ok(object), Err)),
     }
+}
+
+/// The scanner needs them to find the start of a heredoc.
+pub(crate) fn with_unix_line_ends(text: &str) -> Cow<'_, str> {
+    if text.contains("\r\n") { Cow::Owned(text.replace("\r\n", "\n")) } else { Cow::Borrowed(text) }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
