@@ -6,8 +6,8 @@ use net::http_client::Proxies;
 use net::tls::{PemIdentity, Settings};
 use serde_json::Value;
 
-use super::user;
 use super::yaml::{self, content, items, text};
+use super::{mistyped, user};
 use crate::arguments::Arguments;
 use crate::local;
 use crate::request::ProviderClient;
@@ -76,6 +76,12 @@ async fn load(path: &Path) -> Result<(Context, Access), String> {
     // Compat: a user that the file lacks has no credentials.
     let user = text(&context["user"]).and_then(|_| named(config, "user", &context["user"]).ok());
     let user = user.unwrap_or(&Value::Null);
+
+    let faults = mistyped::faults(cluster, user).join("; ");
+    if !faults.is_empty() {
+        let file = path.display();
+        tracing::warn!(target: "agent", %file, %faults, "Cloud auto-join ignores values of the wrong type");
+    }
 
     let directory = path.parent().unwrap_or(path);
     let identity =

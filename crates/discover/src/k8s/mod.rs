@@ -1,6 +1,7 @@
 //! Kubernetes: pods with a label.
 
 pub(crate) mod kubeconfig;
+mod mistyped;
 mod user;
 mod yaml;
 

@@ -37,6 +37,30 @@ fn an_agent_joins_discovered_addresses() {
 }
 
 #[test]
+fn a_kubeconfig_with_values_of_the_wrong_type_works_and_the_log_names_them() {
+    let (first, home) = (Home::dev(), Home::dev().flag("-node=second"));
+    let first = first.start();
+    let api = cluster_with_a_pod_at(first.get("/v1/agent/members").json()[0]["Port"].as_u64().expect("it has one"));
+
+    let kubeconfig = format!(
+        "current-context: a\ncontexts: [{{ name: a, context: {{ cluster: c, user: u }} }}]\n\
+         clusters: [{{ name: c, cluster: {{ server: '{api}', insecure-skip-tls-verify: 'yes', proxy-url: null }} }}]\n\
+         users: [{{ name: u, user: {{ token: 20270110202701, as: a, as-groups: b, as-user-extra: {{ c: [d] }}, \
+         exec: {{ provideClusterInfo: yes, args: [e], env: [{{ name: f, value: g }}, {{ name: h, value: 1 }}] }} }} }}]"
+    );
+    let kubeconfig = home.write("kubeconfig", &kubeconfig);
+    let home = home.config(&format!("retry_join = [\"provider=k8s kubeconfig={}\"]", kubeconfig.display()));
+    let second = home.start();
+    wait_until("they have met", || second.get("/v1/agent/members").json().as_array().is_some_and(|all| all.len() == 2));
+
+    let log = home.logged(
+        "\"cluster.insecure-skip-tls-verify must be true or false, without quotes; user.token must be text; \
+         user.as-groups must be a list of texts; user.exec.env must be a list of names and values that are text\"",
+    );
+    assert!(!log.contains("20270110202701"), "{log}");
+}
+
+#[test]
 fn an_unknown_cloud_is_refused_without_its_arguments() {
     let home = Home::dev().config("retry_join = [\"provider=vsphere password=s3cret\"]");
     let said = home.refused();
