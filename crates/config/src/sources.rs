@@ -35,6 +35,12 @@ pub struct Source {
 }
 
 impl Source {
+    /// Whether this source has a value for the key. A default does not count.
+    #[must_use]
+    pub fn sets(&self, key: &str) -> bool {
+        parse(self, &mut Vec::new()).is_ok_and(|written| written.has(key))
+    }
+
     /// The content of each [`DEFAULTS_COMMENT`]. It keeps its lines and columns, for error messages.
     fn defaults(&self) -> Option<Source> {
         let text = hcl::decode(&self.text).ok()?;

@@ -104,15 +104,16 @@ impl Place {
         files.retain(|file| file.name != path);
         files.insert(files.partition_point(|file| file.name < path), hcl(&path, &text));
         let runtime = startable::checked(load(files.clone())?)?;
+        files.retain(|file| file.name != path);
         if let Some(user) = user_of_package(&config_dir) {
-            files.retain(|file| file.name != path);
             startable::require_access(&runtime, &files, user)?;
         }
 
         let pairs = KEYS.into_iter().zip(identifying(&wanted).into_iter().zip(identifying(&runtime)));
         let overridden = pairs.filter(|(_, (wanted, got))| wanted != got).map(|(key, _)| key).next();
         if let Some(key) = overridden.or((runtime.server != part.is_server).then_some("server")) {
-            return Err(format!("another file in {} sets {key} otherwise. Remove it there", config_dir.display()));
+            let other = files.iter().rfind(|file| file.sets(key)).map_or("another file", |file| &file.name);
+            return Err(format!("{other} sets {key} otherwise. Remove it there"));
         }
 
         let found = identity_in(&runtime.data_dir);

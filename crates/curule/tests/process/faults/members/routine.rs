@@ -217,6 +217,19 @@ fn a_host_whose_agent_could_not_start_is_not_set_up() {
 }
 
 #[test]
+fn the_file_that_overrides_a_flag_is_named() {
+    for (config, key) in [(r#"{"Data_Dir": "/elsewhere"}"#, "data_dir"), (r#"{"server": false}"#, "server")] {
+        let host = Host::new("s1");
+        host.home.write("etc/consul.json", config);
+        let last = host.home.write("etc/local.json", config);
+        host.home.write("etc/meta.hcl", &format!("node_meta {{ {key} = \"a\" }}"));
+
+        let token = format!("-token-out={}", host.home.path().join("token").display());
+        assert_refused(host.set_up("init", &[&token]), &format!("{} sets {key} otherwise", last.display()));
+    }
+}
+
+#[test]
 fn a_copy_that_repeats_the_join_needs_an_invitation_that_admits_it() {
     let founder = Founder::new(Host::new("s1"), &[]);
     let used = founder.invite(&["-group=web", "-uses=1"]);
