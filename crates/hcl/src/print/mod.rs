@@ -33,7 +33,7 @@ pub fn renamed(text: &str, rename: impl Fn(&str) -> Option<&'static str>) -> Res
     } else {
         let object = native::parse(text, native::Repeats::Allowed, Quota::of(text))?;
         check_depth(&object, 0)?;
-        let read = syntax::read(&text.replace("\r\n", "\n"));
+        let read = syntax::read(&native::with_unix_line_ends(text));
         read.ok_or_else(|| Error::bare(Position::START, "cannot be printed"))?
     };
     rename_items(&mut document.items, &rename);
