@@ -7,7 +7,7 @@ use net::tls::{PemIdentity, Settings};
 use serde_json::Value;
 
 use super::yaml::{self, content, items, text};
-use super::{mistyped, user};
+use super::{schema, user};
 use crate::arguments::Arguments;
 use crate::local;
 use crate::request::ProviderClient;
@@ -71,17 +71,17 @@ async fn of_pod(server: String) -> Access {
 
 async fn load(path: &Path) -> Result<(Context, Access), String> {
     let config = &yaml::parse(&local::read(path).await?)?;
+    let faults = schema::faults(config).join("; ");
+    if !faults.is_empty() {
+        let file = path.display();
+        tracing::warn!(target: "agent", %file, %faults, "Cloud auto-join ignores values of the wrong type");
+    }
+
     let context = named(config, "context", &config["current-context"])?;
     let cluster = named(config, "cluster", &context["cluster"])?;
     // Compat: a user that the file lacks has no credentials.
     let user = text(&context["user"]).and_then(|_| named(config, "user", &context["user"]).ok());
     let user = user.unwrap_or(&Value::Null);
-
-    let faults = mistyped::faults(cluster, user).join("; ");
-    if !faults.is_empty() {
-        let file = path.display();
-        tracing::warn!(target: "agent", %file, %faults, "Cloud auto-join ignores values of the wrong type");
-    }
 
     let directory = path.parent().unwrap_or(path);
     let identity =

@@ -1,7 +1,7 @@
 //! Kubernetes: pods with a label.
 
 pub(crate) mod kubeconfig;
-mod mistyped;
+mod schema;
 mod user;
 mod yaml;
 

@@ -10,13 +10,10 @@ use serde::de::{
 };
 use serde_json::{Map, Value};
 
+use super::schema;
 use crate::local;
 
 const MERGE_KEY: &str = "<<";
-/// The keys whose values are booleans.
-const FLAGS: [&str; 2] = ["insecure-skip-tls-verify", "provideClusterInfo"];
-/// YAML 1.2 and the library read these as text, even without quotes.
-const OLDER_WORDS_FOR_TRUE: [&str; 8] = ["y", "Y", "yes", "Yes", "YES", "on", "On", "ON"];
 
 /// The first document of a file.
 pub(super) fn parse(file: &str) -> Result<Value, String> {
@@ -112,8 +109,8 @@ impl<'de> Visitor<'de> for AsJson<'de> {
     /// The library lends text that is in the file without escapes. Only the file shows whether it has quotes.
     fn visit_borrowed_str<E>(self, value: &'de str) -> Result<Value, E> {
         let is_plain = || self.file.substr_range(value).is_some_and(|at| !self.file[..at.start].ends_with(['\'', '"']));
-        let is_true = self.is_flag && OLDER_WORDS_FOR_TRUE.contains(&value) && is_plain();
-        Ok(if is_true { true.into() } else { value.into() })
+        let flag = older_boolean(value).filter(|_| self.is_flag && is_plain());
+        Ok(flag.map_or_else(|| value.into(), Value::Bool))
     }
 
     /// A value with a tag, such as `!secret`. The tag is ignored.
@@ -134,7 +131,7 @@ impl<'de> Visitor<'de> for AsJson<'de> {
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
         let mut map = Map::new();
         while let Some(key) = entries.next_key_seed(self)? {
-            let is_flag = key.as_str().is_some_and(|key| FLAGS.contains(&key));
+            let is_flag = key.as_str().is_some_and(schema::is_flag);
             let value = entries.next_value_seed(AsJson { is_flag, ..self })?;
 
             match key {
@@ -144,6 +141,15 @@ impl<'de> Visitor<'de> for AsJson<'de> {
             }
         }
         Ok(map.into())
+    }
+}
+
+/// YAML 1.2 and the library read these words as text, even without quotes.
+fn older_boolean(word: &str) -> Option<bool> {
+    match word {
+        "y" | "Y" | "yes" | "Yes" | "YES" | "on" | "On" | "ON" => Some(true),
+        "n" | "N" | "no" | "No" | "NO" | "off" | "Off" | "OFF" => Some(false),
+        _ => None,
     }
 }
 

@@ -54,10 +54,32 @@ fn a_kubeconfig_with_values_of_the_wrong_type_works_and_the_log_names_them() {
     wait_until("they have met", || second.get("/v1/agent/members").json().as_array().is_some_and(|all| all.len() == 2));
 
     let log = home.logged(
-        "\"cluster.insecure-skip-tls-verify must be true or false, without quotes; user.token must be text; \
-         user.as-groups must be a list of texts; user.exec.env must be a list of names and values that are text\"",
+        "\"clusters[0].cluster.insecure-skip-tls-verify must be true or false, without quotes; \
+         users[0].user.token must be text; users[0].user.as-groups must be a list; \
+         users[0].user.exec.env[1].value must be text\"",
     );
     assert!(!log.contains("20270110202701"), "{log}");
+}
+
+#[test]
+fn the_log_names_the_sections_of_a_kubeconfig_that_have_the_wrong_type() {
+    let home = Home::dev();
+    let kubeconfig = home.write(
+        "kubeconfig",
+        "current-context: missing\ncontexts: [{ name: a, context: { user: 1 } }]\nclusters: { name: c }\n\
+         users: [a, { name: 1, user: b }, { user: { exec: aws, auth-provider: { config: [] } } }, \
+         { user: { as-user-extra: { s3cret: c }, exec: { provideClusterInfo: off } } }]",
+    );
+    let home = home.config(&format!("retry_join = [\"provider=k8s kubeconfig={}\"]", kubeconfig.display()));
+    let home = home.under(&["env", "-u", "KUBERNETES_SERVICE_HOST"]);
+    let _agent = home.start();
+
+    let log = home.logged(
+        "\"contexts[0].context.user must be text; clusters must be a list; users[0] must be a map; \
+         users[1].name must be text; users[1].user must be a map; users[2].user.auth-provider.config must be a map; \
+         users[2].user.exec must be a map; users[3].user.as-user-extra.* must be a list\"",
+    );
+    assert!(!log.contains("s3cret"), "{log}");
 }
 
 #[test]
