@@ -24,8 +24,8 @@ pub trait Case {
     #[must_use]
     fn upper_case(&self) -> String;
 
-    /// Two texts give the same result if their lower case is equal, by Unicode's rules or by Go's. Go has `i` for `İ`,
-    /// and no final sigma. Stored names cannot use this, because it would merge some of them.
+    /// Two texts give the same result if Unicode's lower case, Go's `ToLower` or Go's `EqualFold` makes them equal.
+    /// Stored names cannot use this, because it would merge some of them.
     #[must_use]
     fn caseless(&self) -> String;
 }
@@ -62,10 +62,8 @@ impl Case for str {
 
         let mut caseless = String::with_capacity(self.len());
         for letter in self.chars().flat_map(lower_case_of) {
-            match letter {
-                'ς' => caseless.push('σ'),
-                DOT_ABOVE if caseless.ends_with('i') => {}
-                _ => caseless.push(letter),
+            if letter != DOT_ABOVE || !caseless.ends_with('i') {
+                caseless.push(usual_form_of(letter));
             }
         }
         caseless
@@ -75,6 +73,20 @@ impl Case for str {
 /// Replaces `char::to_lowercase`.
 pub fn lower_case_of(letter: char) -> impl Iterator<Item = char> {
     LOWER.apply(letter.to_ascii_lowercase())
+}
+
+/// Some capitals have several lowercase forms, such as `σ` and `ς`. Returns the same one for all of them.
+fn usual_form_of(lower: char) -> char {
+    let usual = match UPPER.expansion(lower.into()) {
+        Some(capitals) => {
+            UPPER.expansions.iter().find(|(_, to)| *to == capitals).and_then(|(from, _)| char::from_u32(*from))
+        }
+        // The capital of the Turkish `ı` is `I`, but `ı` and `i` are different letters.
+        None if lower == 'ı' => None,
+        None => UPPER.shifted(lower.into()).and_then(|capital| lower_case_of(capital).next()),
+    };
+
+    usual.unwrap_or(lower)
 }
 
 /// Replaces `char::is_alphabetic`.
@@ -131,13 +143,18 @@ impl Mapping {
     fn apply(&self, letter: char) -> impl Iterator<Item = char> {
         let (single, several) = match u32::from(letter) {
             ..0x80 => (Some(letter), ""),
-            code => match self.expansions.binary_search_by_key(&code, |(from, _)| *from) {
-                Ok(at) => (None, self.expansions[at].1),
-                Err(_) => (Some(self.shifted(code).unwrap_or(letter)), ""),
+            code => match self.expansion(code) {
+                Some(several) => (None, several),
+                None => (Some(self.shifted(code).unwrap_or(letter)), ""),
             },
         };
 
         single.into_iter().chain(several.chars())
+    }
+
+    fn expansion(&self, code: u32) -> Option<&'static str> {
+        let at = self.expansions.binary_search_by_key(&code, |(from, _)| *from).ok()?;
+        Some(self.expansions[at].1)
     }
 
     fn shifted(&self, code: u32) -> Option<char> {

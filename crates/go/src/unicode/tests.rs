@@ -29,6 +29,16 @@ fn a_caseless_text_equals_its_lower_case_of_unicode_and_of_go() {
 }
 
 #[test]
+fn letters_with_the_same_capital_are_the_same_without_case() {
+    // The first one is the micro sign.
+    for (text, other) in [("\u{b5}s", "μS"), ("ſ", "s"), ("ϑϕ", "θΦ"), ("ẞ", "ß"), ("ﬅ", "ﬆ")] {
+        assert_eq!(text.caseless(), other.caseless());
+    }
+    assert_ne!("ß".caseless(), "ss".caseless());
+    assert_ne!("ß".caseless(), "s".caseless());
+}
+
+#[test]
 fn every_character_keeps_its_classes() {
     assert_eq!(hash_of_class(is_alphabetic), 0xafc6_9317_491c_ad5b);
     assert_eq!(hash_of_class(is_numeric), 0xe6be_f922_b914_592d);
