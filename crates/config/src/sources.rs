@@ -50,7 +50,7 @@ impl Source {
 
         let mut defaults = String::new();
         let mut last_line = 1;
-        for comment in hcl::comments(&text) {
+        for comment in hcl::comments(&text, DEFAULTS_COMMENT) {
             let Some(settings) = settings_in(&comment) else { continue };
 
             // The comment starts a line, so the previous one has ended on an earlier line.

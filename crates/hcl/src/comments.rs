@@ -12,15 +12,15 @@ pub struct Comment {
     pub text: String,
 }
 
-/// Returns the comments in order. It reports no syntax errors: [`parse`](crate::parse) does that.
+/// Returns the comments that begin with `opening`, in order. It reports no syntax errors: [`parse`](crate::parse) does that.
 #[must_use]
-pub fn comments(text: &str) -> Vec<Comment> {
+pub fn comments(text: &str, opening: &str) -> Vec<Comment> {
     let text = native::with_unix_line_ends(decode::without_mark(text));
     let mut scanner = Scanner::new(&text);
 
     iter::repeat_with(|| scanner.scan_all())
         .take_while(|token| token.kind != TokenKind::Eof)
-        .filter(|token| token.kind == TokenKind::Comment)
+        .filter(|token| token.kind == TokenKind::Comment && token.text.starts_with(opening))
         .map(|token| Comment { position: token.position, text: token.text.to_owned() })
         .collect()
 }
