@@ -21,8 +21,7 @@ pub fn sample_stacks(per_second: i32, wait: impl FnOnce()) -> io::Result<Stacks>
     const NOT_SAMPLED: [&str; 8] =
         ["libc.so", "libc-", "libgcc", "libpthread", "ld-linux", "vdso", "libsystem_", "libunwind"];
     let cpu_time = || nix::time::ClockId::CLOCK_PROCESS_CPUTIME_ID.now().map(Duration::from);
-    // The library needs a temporary file. If it fails to create one, it never tries again.
-    drop(tempfile::NamedTempFile::new()?);
+    find_temporary_directory()?;
     if cfg!(target_env = "musl") {
         load_unwind_tables()?;
     }
@@ -37,6 +36,20 @@ pub fn sample_stacks(per_second: i32, wait: impl FnOnce()) -> io::Result<Stacks>
     drop(profiler);
     let counts = report.data.into_iter().map(|(frames, count)| (stack(&frames.into()), count.unsigned_abs() as u64));
     Ok(Stacks { counts: counts.collect(), duration: report.timing.duration, cpu_time })
+}
+
+/// The profiler needs a temporary file. If it fails to create one, it never tries again.
+#[cfg(unix)]
+fn find_temporary_directory() -> io::Result<()> {
+    /// It is writable even in a container with a read-only root.
+    const SHARED_MEMORY: &str = "/dev/shm";
+
+    let Err(error) = tempfile::NamedTempFile::new() else { return Ok(()) };
+
+    // The profiler takes no directory, so this changes the default of the crate `tempfile`.
+    let has_moved = tempfile::NamedTempFile::new_in(SHARED_MEMORY).is_ok()
+        && tempfile::env::override_temp_dir(SHARED_MEMORY.as_ref()).is_ok();
+    if has_moved { Ok(()) } else { Err(error) }
 }
 
 /// The unwinder for musl allocates its tables in the first signal handler. That signal must not interrupt the allocator.

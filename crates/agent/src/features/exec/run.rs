@@ -204,7 +204,10 @@ impl Program {
 #[expect(clippy::disallowed_methods, reason = "runs in a lane")]
 fn write_script(content: &[u8]) -> io::Result<TempPath> {
     let create = |path: &std::path::Path| platform::files::with_mode(0o700).write(true).create_new(true).open(path);
-    let mut file = tempfile::Builder::new().prefix("rexec").suffix(programs::SCRIPT_SUFFIX).make(create)?;
+    // A CPU profile can move the library's default to a directory in which programs may not run.
+    let directory = std::env::temp_dir();
+    let mut file =
+        tempfile::Builder::new().prefix("rexec").suffix(programs::SCRIPT_SUFFIX).make_in(directory, create)?;
     file.write_all(content)?;
     Ok(file.into_temp_path())
 }

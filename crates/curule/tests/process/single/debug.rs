@@ -25,6 +25,18 @@ fn a_cpu_profile_names_the_functions_that_ran() {
 }
 
 #[test]
+fn a_cpu_profile_needs_no_writable_tmp() {
+    let home = Home::dev().under(&["env", "TMPDIR=/proc"]);
+    let agent = home.start();
+    agent.get("/debug/pprof/profile?seconds=0.1&debug=1").patience(3 * WAIT_TIMEOUT).status(200).contains("CPU time");
+
+    // The profiler never deletes its file.
+    let descriptors = fs::read_dir(format!("/proc/{}/fd", agent.pid)).expect("it runs");
+    let mut files = descriptors.flatten().filter_map(|descriptor| fs::read_link(descriptor.path()).ok());
+    fs::remove_file(files.find(|file| file.starts_with("/dev/shm")).expect("it is open")).expect("it exists");
+}
+
+#[test]
 fn profiles_describe_the_process_and_show_no_secrets() {
     let key = "MTIzNDU2Nzg5MDEyMzQ1Ng==";
     let home = Home::dev().flag("-encrypt").flag(key).flag(format!("-hcl=encrypt={key:?}"));
