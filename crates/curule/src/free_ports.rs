@@ -67,12 +67,16 @@ pub(crate) async fn announce(agent: Agent, runtime: Runtime) {
 
 fn addresses(runtime: &Runtime) -> Value {
     let http = reachable(&runtime.addresses.http);
+    let dns = reachable(&runtime.addresses.dns);
 
     json!({
         "host": http.map(|address| address.ip()),
         "port": http.map(|address| address.port()),
-        "dns_port": reachable(&runtime.addresses.dns).map(|address| address.port()),
+        "dns_host": dns.map(|address| address.ip()),
+        "dns_port": dns.map(|address| address.port()),
+        "grpc_host": reachable(&runtime.addresses.grpc).map(|address| address.ip()),
         "grpc_port": crate::grpc::ports(runtime).plaintext,
+        "serf_lan_host": runtime.addresses.serf_lan_advertise.ip(),
         "serf_lan_port": runtime.ports.serf_lan,
         "url": http.map(|address| format!("http://{address}")),
     })

@@ -17,13 +17,14 @@ __all__ = ["Agent", "StartError", "binary", "dev_agent"]
 
 @dataclass(frozen=True)
 class Agent:
-    """If the flags disable a listener, its port is -1. Without HTTP, `host` and `url` are empty."""
+    """If the flags disable a listener, its port is -1 and its host is empty. Without HTTP, `url` is empty too."""
 
     host: str
     port: int
     dns_port: int
     url: str
     log_file: Path
+    dns_host: str
 
 
 class StartError(RuntimeError):
@@ -74,7 +75,14 @@ def dev_agent(*flags: str, timeout: float = 60) -> Iterator[Agent]:
             )
 
         told = json.loads(line)
-        agent = Agent(told["host"] or "", told["port"] or -1, told["dns_port"] or -1, told["url"] or "", log_file)
+        agent = Agent(
+            host=told["host"] or "",
+            port=told["port"] or -1,
+            dns_host=told["dns_host"] or "",
+            dns_port=told["dns_port"] or -1,
+            url=told["url"] or "",
+            log_file=log_file,
+        )
         stack.callback(_set_variables, _set_variables(_variables_for(agent)))
         yield agent
 

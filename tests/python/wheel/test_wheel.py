@@ -97,6 +97,16 @@ with curule.dev_agent('-hcl=watches = [{ type = "nodes", args = ["/bin/sh", "-c"
         program = "import curule\nwith curule.dev_agent('-http-port=-1', '-dns-port=-1') as agent: print(agent)"
         self.assertIn("host='', port=-1, dns_port=-1, url=''", self.run_python("-c", program).stdout)
 
+    def test_each_port_comes_with_its_host(self) -> None:
+        program = """
+import curule, socket
+with curule.dev_agent('-hcl=addresses { dns = "127.0.0.2" }') as agent:
+    socket.create_connection((agent.dns_host, agent.dns_port)).close()
+    print(agent.host, agent.dns_host)
+"""
+        done = self.run_python("-c", program)
+        self.assertEqual(done.stdout, "127.0.0.1 127.0.0.2\n", done.stderr)
+
     def test_it_works_from_a_target_directory(self):
         target = self.home / "target"
         self.install("--target", target)
