@@ -68,15 +68,17 @@ pub(crate) async fn announce(agent: Agent, runtime: Runtime) {
 fn addresses(runtime: &Runtime) -> Value {
     let http = reachable(&runtime.addresses.http);
     let dns = reachable(&runtime.addresses.dns);
+    let grpc = reachable(&runtime.addresses.grpc);
+    let gossip = reachable(&[Listen::Socket(runtime.addresses.serf_lan_bind)]);
 
     json!({
         "host": http.map(|address| address.ip()),
         "port": http.map(|address| address.port()),
         "dns_host": dns.map(|address| address.ip()),
         "dns_port": dns.map(|address| address.port()),
-        "grpc_host": reachable(&runtime.addresses.grpc).map(|address| address.ip()),
+        "grpc_host": grpc.map(|address| address.ip()),
         "grpc_port": crate::grpc::ports(runtime).plaintext,
-        "serf_lan_host": runtime.addresses.serf_lan_advertise.ip(),
+        "serf_lan_host": gossip.map(|address| address.ip()),
         "serf_lan_port": runtime.ports.serf_lan,
         "url": http.map(|address| format!("http://{address}")),
     })

@@ -1,5 +1,6 @@
 """Builds the wheel from CURULE_BINARY, installs it outside of the checkout, and uses it there."""
 
+import json
 import os
 import shutil
 import socket
@@ -97,11 +98,23 @@ with curule.dev_agent('-hcl=watches = [{ type = "nodes", args = ["/bin/sh", "-c"
         program = "import curule\nwith curule.dev_agent('-http-port=-1', '-dns-port=-1') as agent: print(agent)"
         self.assertIn("host='', port=-1, dns_port=-1, url=''", self.run_python("-c", program).stdout)
 
-    def test_each_port_comes_with_its_host(self) -> None:
+    def test_each_printed_port_comes_with_its_host(self) -> None:
+        addresses = '-hcl=addresses { dns = "127.0.0.2" grpc = "127.0.0.3" }'
+        flags = ["-dev", "-free-ports", "-log-level=error", "-bind=127.0.0.4", "-advertise=127.0.0.5", addresses]
+        agent = self.enterContext(
+            subprocess.Popen([self.home / "venv/bin/curule", "agent", *flags], stdout=subprocess.PIPE)
+        )
+        self.addCleanup(agent.kill)
+
+        assert agent.stdout
+        told = json.loads(agent.stdout.readline())
+        for prefix in ("", "dns_", "grpc_", "serf_lan_"):
+            socket.create_connection((told[f"{prefix}host"], told[f"{prefix}port"])).close()
+
+    def test_the_module_names_the_host_for_dns(self) -> None:
         program = """
-import curule, socket
+import curule
 with curule.dev_agent('-hcl=addresses { dns = "127.0.0.2" }') as agent:
-    socket.create_connection((agent.dns_host, agent.dns_port)).close()
     print(agent.host, agent.dns_host)
 """
         done = self.run_python("-c", program)
